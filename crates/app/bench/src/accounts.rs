@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
-use crate::options::BenchOptions;
+use crate::error::BenchError;
+use crate::options::{BenchOptions, BenchSaslMechanism};
 use crate::scram::ClientScramKeys;
 
 /// The cached SCRAM keys of the benchmark accounts, by account index.
@@ -51,6 +52,23 @@ pub(crate) fn jid(options: &BenchOptions, index: u32) -> String {
 pub(crate) fn lines(options: &BenchOptions) -> String {
     let line = |index| format!("{} {}\n", jid(options, index), options.password);
     (0..options.users).map(line).collect()
+}
+
+/// Reads the file of `--login-tokens`, if there is one.
+pub(crate) fn tokens(options: &BenchOptions) -> Result<Vec<String>, BenchError> {
+    let Some(file) = &options.login_tokens else {
+        return Ok(Vec::new());
+    };
+    let text =
+        std::fs::read_to_string(file).map_err(|error| BenchError::File(file.clone(), error))?;
+    let tokens: Vec<String> = text.lines().map(str::to_owned).collect();
+    let is_short = u32::try_from(tokens.len()).is_ok_and(|count| count < options.users);
+    if is_short || options.mechanism != BenchSaslMechanism::Plain {
+        return Err(BenchError::Options(
+            "--login-tokens needs --mechanism plain, and a line for each account",
+        ));
+    }
+    Ok(tokens)
 }
 
 #[cfg(test)]

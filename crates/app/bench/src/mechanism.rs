@@ -37,7 +37,10 @@ pub(crate) fn choose(
         BenchSaslMechanism::ScramSha1 => Some(ClientScramHash::Sha1),
         BenchSaslMechanism::ScramSha256 => Some(ClientScramHash::Sha256),
         BenchSaslMechanism::Plain | BenchSaslMechanism::None => None,
-        BenchSaslMechanism::Scram => {
+        BenchSaslMechanism::Best if !features.contains(">SCRAM-") => {
+            return choose(BenchSaslMechanism::Plain, profile, features, exporter);
+        }
+        BenchSaslMechanism::Scram | BenchSaslMechanism::Best => {
             // XEP-0440: a server that lists no binding types is assumed to support `tls-exporter`.
             let is_known = features.contains("'tls-exporter'") || !features.contains("sasl-cb:0");
             let bound = CHANNEL_BOUND_MECHANISMS

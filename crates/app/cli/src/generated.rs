@@ -15,7 +15,12 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 15] = [
+const GROUPS: [(&str, &str); 17] = [
+    (
+        "auth",
+        "Explain a user's login, and link accounts to a directory",
+    ),
+    ("group", "List and change shared roster groups"),
     (
         "device",
         "List and remove an account's clients and push registrations",
@@ -156,6 +161,9 @@ pub(crate) fn execute(
             rookery_admin::fields::to_text(warning)
         ));
     }
+    if let Some(obstacle) = answer.get("obstacle") {
+        return Err(AdminError::refused(rookery_admin::fields::to_text(obstacle)).into());
+    }
     let Some(nodes) = answer.get("missing_nodes") else {
         return Ok(());
     };
@@ -168,6 +176,9 @@ pub(crate) fn execute(
 
 /// The value of an argument, or the text of the file that it names.
 fn field_text(field: &RequestField, argument: &OsStr) -> Result<String, CliError> {
+    if field.name == "password" && argument == "-" {
+        return crate::password::existing_password();
+    }
     if field.kind != RequestFieldKind::Pem {
         return Ok(argument.to_string_lossy().into_owned());
     }

@@ -304,6 +304,7 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
     rookery_node::check_federation_files(&loaded.config)?;
     rookery_node::check_sip_files(&loaded.config)?;
     rookery_node::check_webhook_files(&loaded.config)?;
+    rookery_node::check_directory_files(&loaded.config)?;
     store::check_files(&loaded.config)?;
     rookery_node::wrapping_keys(&loaded.config)?;
     rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::NodeError::from)?;

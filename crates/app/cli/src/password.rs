@@ -7,11 +7,17 @@ use rookery_config::text;
 
 /// Returns the password for `jid`: the `given` one, or else one read from the terminal or standard input.
 pub(crate) fn password(given: Option<String>, jid: &str) -> Result<String, CliError> {
-    if let Some(password) = given {
-        return Ok(password);
-    }
+    given.map_or_else(|| read(|| prompt(jid)), Ok)
+}
+
+/// Reads a password that need not be repeated.
+pub(crate) fn existing_password() -> Result<String, CliError> {
+    read(|| rpassword::prompt_password("Password: "))
+}
+
+fn read(prompt: impl FnOnce() -> io::Result<String>) -> Result<String, CliError> {
     let password = if io::stdin().is_terminal() {
-        prompt(jid)
+        prompt()
     } else {
         text::first_line(&mut io::stdin().lock())
     };

@@ -163,6 +163,10 @@ impl DirectStoreAccess {
             hooks: webhooks.hooks(),
             administrators: rookery_lifecycle::ReloadableSettings::default(),
         };
+        // Most commands need no directory.
+        if let Err(error) = accounts.open_directories() {
+            output::print_error(&format!("warning: {error}"));
+        }
         webhooks.set_host_webhooks(accounts.hosts.webhooks());
         let operations = AdminOperations::new(
             accounts.admin_services(&accounts.authenticator()),

@@ -26,6 +26,7 @@ pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     let mut found = ConfigValidator::default();
     found.hosts(&config.host);
     found.components(config);
+    found.all.extend(crate::directories::check(config));
     found.service_domains(config);
     found.certificate_and_key(
         "tls",

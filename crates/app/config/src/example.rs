@@ -12,20 +12,19 @@ const HEAD: &str = "\
 /// Generates the example configuration file.
 pub fn text() -> String {
     let mut lines = vec![HEAD.to_owned()];
-    for section in ConfigKeys::new().sections() {
+    let keys = ConfigKeys::new();
+    for section in keys.sections() {
+        let prefix = line_prefix(&keys, section);
         if section.keys.is_empty() {
             continue;
         }
         if !section.path.is_empty() {
             lines.extend(comment(&section.description));
-            lines.push(line_prefix(section) + &section.heading());
+            lines.push(prefix.to_owned() + &section.heading());
         }
         for key in &section.keys {
             lines.extend(comment(&key.description));
-            lines.push(
-                line_prefix(section)
-                    + setting(key).trim_start_matches(line_prefix(section).as_str()),
-            );
+            lines.push(prefix.to_owned() + setting(key).trim_start_matches(prefix));
         }
         lines.push(String::new());
     }
@@ -37,9 +36,10 @@ pub fn text() -> String {
 
 /// Returns `#` for a section that is commented out in the example file. That applies to every array
 /// of tables except `[[host]]`, which has a default entry.
-fn line_prefix(section: &ConfigSection) -> String {
-    let is_absent = section.repeated && section.path != "host";
-    (if is_absent { "#" } else { "" }).to_owned()
+fn line_prefix(keys: &ConfigKeys, section: &ConfigSection) -> &'static str {
+    let is_absent =
+        keys.is_repeated(&section.path) && section.path.split('.').next() != Some("host");
+    if is_absent { "#" } else { "" }
 }
 
 /// Formats a key with its default value. A key without a default is commented out.

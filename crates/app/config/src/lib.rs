@@ -6,6 +6,7 @@
 mod aliases;
 mod check;
 mod compare;
+mod directories;
 mod environment;
 pub mod example;
 mod file;

@@ -22,6 +22,8 @@ pub struct RookeryConfig {
     pub host: Vec<HostSection>,
     /// The external components (XEP-0114), one `[[component]]` table each.
     pub component: Vec<ComponentConfig>,
+    /// The provider's own systems that have users.
+    pub directory: Vec<rookery_directory::DirectoryConfig>,
     /// The addresses and settings of the listeners.
     pub listener: ListenersConfig,
     /// Server-to-server federation.
@@ -250,6 +252,7 @@ impl Default for RookeryConfig {
             data_dir: PathBuf::from("rookery-data"),
             host: vec![host],
             component: Vec::new(),
+            directory: Vec::new(),
             listener: ListenersConfig::default(),
             federation: rookery_s2s::FederationConfig::default(),
             sip: rookery_sip::SipConfig::default(),

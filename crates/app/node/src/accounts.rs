@@ -58,7 +58,14 @@ impl AccountDependencies<'_> {
             secret: self.secret,
         };
         let hosts = self.hosts.served.auth.clone();
-        Authenticator::with_token_key(&self.config.auth, hosts, services, self.token_key.clone())
+        let authenticator = Authenticator::with_token_key(
+            &self.config.auth,
+            hosts,
+            services,
+            self.token_key.clone(),
+        );
+        authenticator.connect_directories(self.accounts(&authenticator));
+        authenticator
     }
 
     /// Builds the services of the administrative operations that need no running server.
@@ -94,13 +101,19 @@ impl AccountDependencies<'_> {
 
     /// Builds the service that creates, changes and deletes accounts.
     pub fn accounts(&self, authenticator: &Authenticator) -> rookery_auth::AccountManager {
+        let served = &self.hosts.served;
         let hashing = authenticator.hashing().clone();
         let store = self.stores.store();
         let accounts =
             rookery_auth::AccountManager::new(&self.config.auth, self.host_names(), store, hashing)
                 .with_clients(authenticator.clients().clone())
                 .with_log(self.stores.log())
-                .with_quotas(self.hosts.served.account_quotas.clone())
+                .with_quotas(served.account_quotas.clone())
+                .with_directories(
+                    served.directories.clone(),
+                    served.auth.clone(),
+                    served.notifier.clone(),
+                )
                 .with_hooks(self.hooks.clone())
                 .with_administrators(self.administrators.clone())
                 .with_lists(self.account_lists());

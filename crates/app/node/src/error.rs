@@ -29,6 +29,9 @@ pub enum NodeError {
     /// Traces cannot be sent as configured.
     #[error("tracing.{0}")]
     Tracing(#[from] rookery_traces::TraceExporterError),
+    /// A file of a `[[directory]]` cannot be used.
+    #[error(transparent)]
+    UserDirectory(#[from] rookery_directory::DirectoryConfigError),
     /// A file of the webhooks cannot be used.
     #[error(transparent)]
     Webhooks(#[from] rookery_webhooks::WebhooksConfigError),

@@ -24,6 +24,7 @@ use crate::build;
 use crate::cluster::JoinedCluster;
 use crate::context::NodeContext;
 use crate::federation::FederationAdmin;
+use crate::groups::{self, GroupLoader};
 use crate::hosts::{HostAdmin, HostRegistry, RELOAD_REQUEST};
 use crate::rooms::RoomAdmin;
 use crate::settings::RunningSettings;
@@ -49,9 +50,23 @@ struct RunningLinkSettings {
 struct NodeQueryHandler {
     operations: AdminOperations,
     hosts: Arc<HostRegistry>,
+    groups: Arc<GroupLoader>,
 }
 
 impl NodeContext {
+    /// Starts the tasks that change accounts by themselves. They need a node that serves.
+    pub(crate) fn start_upkeep(
+        &self,
+        operations: &AdminOperations,
+        groups: &GroupLoader,
+        stores: &OpenedStores,
+        cluster: Option<&JoinedCluster>,
+    ) -> Result<(), crate::NodeError> {
+        let removals = operations.clone().apply_deferred_removals();
+        self.scopes.node.spawn("deferred removals", removals)?;
+        self.start_rechecks(stores, groups.accounts.clone(), cluster)
+    }
+
     fn local_node(
         &self,
         accounts: &AccountDependencies<'_>,
@@ -92,13 +107,13 @@ impl NodeContext {
         &self,
         accounts: &AccountDependencies<'_>,
         authenticator: &Authenticator,
-        router: &AccountRouter,
+        groups: &Arc<GroupLoader>,
         homes: &Arc<dyn AccountActors>,
         cluster: Option<&JoinedCluster>,
     ) -> AdminOperations {
         let mut services = accounts.admin_services(authenticator);
         services.node = Some(self.local_node(accounts, authenticator, homes, cluster));
-        services.sessions = Some(Arc::new(SessionAdmin(router.clone())));
+        services.sessions = Some(Arc::new(SessionAdmin(groups.router.clone())));
         services.rooms = Some(Arc::new(RoomAdmin(self.built_in.rooms.clone())));
         services.host_control = Some(Arc::new(HostAdmin {
             registry: Arc::clone(&accounts.hosts),
@@ -130,6 +145,7 @@ impl NodeContext {
                 .open_administration(Arc::new(NodeQueryHandler {
                     operations: operations.clone(),
                     hosts: Arc::clone(&accounts.hosts),
+                    groups: Arc::clone(groups),
                 }));
         }
         operations
@@ -187,10 +203,17 @@ impl HealthReporter for HealthAdmin {
 
 impl ForwardedRequestHandler for NodeQueryHandler {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
-        let Self { operations, hosts } = self.clone();
+        let Self {
+            operations,
+            hosts,
+            groups,
+        } = self.clone();
         Box::pin(async move {
             if request == RELOAD_REQUEST {
                 hosts.reload().await.map(|()| request).unwrap_or_default()
+            } else if let Some(host) = request.strip_prefix(groups::RELOAD_REQUEST) {
+                let reloaded = groups.reload(&String::from_utf8_lossy(host)).await;
+                reloaded.map(|()| request).unwrap_or_default()
             } else {
                 operations.answer_node(&request)
             }

@@ -193,6 +193,7 @@ impl RunningSettingsInner {
         config::validate(config)?;
         components::check(config)?;
         crate::webhooks::check_files(config)?;
+        crate::directories::check_files(config)?;
         if certificates::differ(&current, config) {
             certificates::load_all(config)?;
         }

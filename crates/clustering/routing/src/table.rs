@@ -74,6 +74,12 @@ impl ClusterRoutingTable {
             .unwrap_or_default()
     }
 
+    /// Keeps the accounts that have a session, on a live node or not.
+    pub fn retain_online(&self, accounts: &mut Vec<&BareJid>) {
+        let sessions = self.sessions.read();
+        accounts.retain(|it| sessions.read(it, |_| ()).is_some());
+    }
+
     /// The session that holds a resource, and the node process that hosts it.
     pub fn session(
         &self,

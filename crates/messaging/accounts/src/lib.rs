@@ -14,6 +14,7 @@ mod config;
 mod destination;
 mod job;
 mod labels;
+mod shared_groups;
 mod tombstones;
 
 pub use account::{
@@ -29,3 +30,4 @@ pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use destination::{StanzaDestination, destination_of};
 pub use job::{AccountStoreJob, open_account};
 pub use labels::{RoutingOutcome, SessionStateLabel};
+pub use shared_groups::{GroupMembers, HostGroups, OnlineAccounts, SharedGroups};

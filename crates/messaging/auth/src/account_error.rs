@@ -3,6 +3,8 @@
 use rookery_stanza::jid::JidError;
 use rookery_storage::StoreError;
 
+use crate::directory::{DirectoryError, Refusal};
+use crate::groups::{MAX_GROUPS, MAX_MEMBERS, MAX_MEMBERSHIPS};
 use crate::hashing::PasswordHashingError;
 use crate::links::MAX_INVITATIONS;
 use crate::password::PasswordError;
@@ -43,6 +45,25 @@ pub enum AccountError {
     /// No account with this JID exists.
     #[error("there is no such account")]
     NoSuchAccount,
+    /// The account and its password belong to a directory.
+    #[error(
+        "the accounts and passwords of this host come from a directory, except for the names in auth.local_accounts"
+    )]
+    External,
+    /// The account belongs to no directory.
+    #[error("this account does not come from a directory")]
+    NotExternal,
+    /// The directory has given the name to another person.
+    #[error(
+        "the account belongs to an earlier user of this name; `rookery user delete` erases it, and `rookery auth link --replace` hands it over"
+    )]
+    Replaced,
+    /// The directory does not admit the user.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The directory failed. The details are not for tenants.
+    #[error("the host's directory is unavailable")]
+    Directory(#[from] DirectoryError),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -71,4 +92,9 @@ pub enum HostLimit {
     /// The maximum size of the host's records.
     #[error("the host's list of reserved names is full; `rookery name release` frees one")]
     ReservedNames,
+    /// The number or size of the shared groups.
+    #[error(
+        "a host has at most {MAX_GROUPS} groups, with {MAX_MEMBERS} members each and {MAX_MEMBERSHIPS} in all, and large groups can see only a few hundred others"
+    )]
+    Groups,
 }

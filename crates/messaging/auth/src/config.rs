@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rookery_stanza::BareJid;
 use rookery_storage::ScramHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,11 @@ pub struct ClientRecordsConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HostAuthConfig {
+    /// The name of the `[[directory]]` that has this host's users and checks their logins. Without it, the store does.
+    pub directory: Option<String>,
+    /// With `directory`: the names before the `@` whose passwords the store checks, such as those of bots. The directory's
+    /// users of these names cannot log in.
+    pub local_accounts: Vec<String>,
     /// Whether PLAIN is offered to clients that use TLS.
     pub plain: bool,
     /// Whether anybody may log in without an account (ANONYMOUS), under a name made up for the session.
@@ -210,9 +216,20 @@ impl AuthConfig {
 
 // === impl HostAuthConfig ===
 
+impl HostAuthConfig {
+    /// Whether `local_accounts` lists this account.
+    pub fn is_local_account(&self, account: &BareJid) -> bool {
+        self.local_accounts
+            .iter()
+            .any(|it| account.local() == Some(it))
+    }
+}
+
 impl Default for HostAuthConfig {
     fn default() -> Self {
         Self {
+            directory: None,
+            local_accounts: Vec::new(),
             plain: true,
             anonymous: false,
             anonymous_federation: false,

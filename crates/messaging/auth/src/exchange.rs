@@ -17,15 +17,18 @@ use zeroize::Zeroizing;
 use crate::anonymous;
 use crate::clients::FastTokenCandidate;
 use crate::clients::tokens::FastTokenSlot;
+use crate::directory::Credential;
 use crate::external;
 use crate::hashed_token;
 use crate::identity::ClaimedIdentity;
 use crate::mechanism::{SaslMechanism, TokenChannelBinding};
+use crate::oauth;
 use crate::offer::{ChannelBinding, SaslOffer, TlsAuthDetails};
 use crate::password;
 use crate::plain;
+pub use crate::sasl_failure::SaslFailure;
 use crate::saslprep::SaslprepMode;
-use crate::scram::{ScramAwaitingKeys, ScramAwaitingProof, ScramChannelBindingInputs, ScramError};
+use crate::scram::{ScramAwaitingKeys, ScramAwaitingProof, ScramChannelBindingInputs};
 
 /// The host, offered SASL mechanisms and TLS details that all authentication attempts on one stream share.
 #[derive(Clone, Debug)]
@@ -66,6 +69,8 @@ enum SaslExchangeState {
         Option<ChannelBinding>,
         Box<ScramAwaitingProof>,
     ),
+    /// Waiting for the client to confirm the error for its token (RFC 7628 §3.2.3).
+    TokenRefused,
     /// The exchange has ended.
     Finished,
 }
@@ -92,6 +97,8 @@ pub enum SaslStepOutcome {
     /// The caller must verify this password, which takes about a millisecond, and then call
     /// [`SaslExchange::on_password_verified`].
     Verify(PasswordCheck),
+    /// The caller must have the host's directory check this credential.
+    AskDirectory(Credential),
     /// Authentication succeeded.
     Success(SaslSuccess),
     /// The credentials are valid, but the client must first complete an upgrade task (XEP-0480).
@@ -152,17 +159,6 @@ pub struct SaslSuccess {
     pub grants: Sasl2SuccessDetails,
 }
 
-/// Why an exchange has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SaslFailure {
-    /// The SASL error condition (RFC 6120 §6.5).
-    pub condition: SaslCondition,
-    /// Human-readable error text.
-    pub text: Option<&'static str>,
-    /// Whether the mechanism failed before it tested a credential, because the two sides are incompatible.
-    pub is_incompatible: bool,
-}
-
 // === impl SaslExchange ===
 
 impl SaslExchange {
@@ -202,6 +198,7 @@ impl SaslExchange {
                 Ok(data) => self.success(&claim, Some(data), binding),
                 Err(error) => Err(error.into()),
             },
+            SaslExchangeState::TokenRefused => Err(SaslCondition::NotAuthorized.into()),
             SaslExchangeState::AwaitingKeys(..)
             | SaslExchangeState::AwaitingTokens(..)
             | SaslExchangeState::Verifying(_)
@@ -287,6 +284,17 @@ impl SaslExchange {
         }
     }
 
+    /// Ends the exchange after the directory has accepted the credential.
+    pub(crate) fn on_directory_accepted(&self, account: BareJid) -> SaslStepOutcome {
+        self.success_or_not_authorized(&ClaimedIdentity::from_account(account), true)
+    }
+
+    /// Sends the error for a refused token as a challenge (RFC 7628 §3.2.2).
+    pub(crate) fn on_token_refused(&mut self, error: &str) -> SaslStepOutcome {
+        self.state = SaslExchangeState::TokenRefused;
+        SaslStepOutcome::Challenge(error.into())
+    }
+
     /// Handles the client's first SASL message, according to the mechanism.
     fn handle_first_message(
         &mut self,
@@ -310,6 +318,10 @@ impl SaslExchange {
                     SaslLoginAwaitingScramKeys::External,
                 ))
             }
+            (SaslMechanism::OAuthBearer, _) => Ok(SaslStepOutcome::AskDirectory(oauth::parse(
+                message,
+                &context.host,
+            )?)),
             (SaslMechanism::Anonymous, _) => {
                 anonymous::check_trace(message)?;
                 let [uuid @ .., _, _, _, _, _, _, _, _] = self.entropy.0;
@@ -320,6 +332,17 @@ impl SaslExchange {
                 let message = plain::SaslPlainMessage::parse(message)?;
                 let claim = ClaimedIdentity::user(&message.authcid, &context.host);
                 claim.authorize(message.authzid.as_deref())?;
+                if claim
+                    .account()
+                    .is_some_and(|it| context.offer.is_external(it))
+                {
+                    return Ok(SaslStepOutcome::AskDirectory(Credential {
+                        host: context.host.clone(),
+                        account: claim.account().cloned(),
+                        secret: message.password.0,
+                        is_token: false,
+                    }));
+                }
                 let password = password::prepare(&message.password.0, SaslprepMode::Query)
                     .map_err(|_| SaslCondition::NotAuthorized)?;
                 let pending = SaslLoginAwaitingScramKeys::Plain(plain::PlaintextPassword(password));
@@ -462,40 +485,5 @@ impl PasswordCheck {
 impl fmt::Debug for PasswordCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PasswordCheck")
-    }
-}
-
-// === impl SaslFailure ===
-
-impl SaslFailure {
-    /// Whether the two sides disagree about channel binding (RFC 5802 §6).
-    pub(crate) fn is_about_channel_binding(self) -> bool {
-        self.is_incompatible && self.condition == SaslCondition::NotAuthorized
-    }
-
-    /// Whether the client may have been guessing a password or a token.
-    pub(crate) fn may_be_a_guess(self) -> bool {
-        use SaslCondition::{CredentialsExpired, NotAuthorized};
-        !self.is_incompatible && matches!(self.condition, NotAuthorized | CredentialsExpired)
-    }
-}
-
-impl From<SaslCondition> for SaslFailure {
-    fn from(condition: SaslCondition) -> Self {
-        Self {
-            condition,
-            text: None,
-            is_incompatible: false,
-        }
-    }
-}
-
-impl From<ScramError> for SaslFailure {
-    fn from(error: ScramError) -> Self {
-        Self {
-            condition: error.condition(),
-            text: error.text(),
-            is_incompatible: !matches!(error, ScramError::Nonce | ScramError::Proof),
-        }
     }
 }

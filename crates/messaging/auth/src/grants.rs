@@ -3,7 +3,7 @@
 use prost::Message;
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{AccountDataStore, StoreError};
+use rookery_storage::{AccountDataStore, AccountRecordWrite, SearchTerm, StoreError};
 
 use crate::accounts::AccountManager;
 use crate::host_records::{HostRecords, removal};
@@ -50,6 +50,27 @@ rookery_storage::protobuf_record!(StoredInvitation, "invitation");
 impl PushRegistration {
     /// The record kind.
     pub const KIND: &'static str = "push";
+    /// The number of parts into which a search term divides the registrations, so that nodes can share their checks.
+    pub const PARTS: u8 = 16;
+
+    /// Builds the write that stores an encoded registration.
+    pub fn write(name: String, value: Vec<u8>) -> AccountRecordWrite {
+        let part = name.bytes().fold(0, u8::wrapping_add) % Self::PARTS;
+        AccountRecordWrite::Put {
+            kind: Self::KIND,
+            name,
+            value,
+            terms: vec![Self::search_term(part)],
+        }
+    }
+
+    /// The term that finds one part of the registrations.
+    pub fn search_term(part: u8) -> SearchTerm {
+        SearchTerm {
+            field: "part",
+            text: format!("{part:x}"),
+        }
+    }
 
     /// The client that enabled the registration, if it has an id.
     pub fn client_id(&self) -> Option<ClientId> {

@@ -127,7 +127,8 @@ impl HostRecords<'_> {
         self.current_reservations(None).await
     }
 
-    pub(crate) async fn reservation(
+    /// The reservation of a name, if it has one.
+    pub async fn reservation(
         &self,
         account: &BareJid,
     ) -> Result<Option<NameReservation>, StoreError> {

@@ -66,6 +66,8 @@ impl HostRecords<'_> {
         account: Option<&BareJid>,
         expires: u64,
     ) -> Result<(AccountInvitation, String), AccountError> {
+        self.accounts
+            .check_is_local(account.unwrap_or(&self.host))?;
         if let Some(account) = account {
             self.accounts.prepare_name(account, true).await?;
         }
@@ -216,6 +218,7 @@ impl AccountManager {
         expires: u64,
         is_privileged: bool,
     ) -> Result<String, AccountError> {
+        self.check_is_local(account)?;
         let credentials = self.store.credentials(account).await?;
         let (credentials, token) = (
             credentials.ok_or(AccountError::NoSuchAccount)?,

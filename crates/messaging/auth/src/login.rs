@@ -52,6 +52,10 @@ pub(crate) struct ClaimedAccount {
     pub(crate) is_looked_up: bool,
     /// Whether the account has SCRAM keys for the client's mechanism.
     pub(crate) has_keys: bool,
+    /// The latest expiry of FAST tokens that come from this login, in Unix seconds.
+    pub(crate) grants_until: Option<u64>,
+    /// Whether the failure of the running exchange is already counted.
+    pub(crate) is_failure_noted: bool,
 }
 
 impl ClaimedAccount {
@@ -194,9 +198,12 @@ impl SaslLogin {
         self.0.stored_key_info = known;
     }
 
-    /// Takes the pending SCRAM upgrade tasks out of the login. The caller puts them back if they are not finished.
     pub(crate) fn claimed(&self) -> &ClaimedAccount {
         &self.0.claimed
+    }
+
+    pub(crate) fn claimed_mut(&mut self) -> &mut ClaimedAccount {
+        &mut self.0.claimed
     }
 
     pub(crate) fn set_claimed(&mut self, claimed: ClaimedAccount) {
@@ -213,6 +220,7 @@ impl SaslLogin {
         self.sasl2_options()?.software.as_deref()
     }
 
+    /// Takes the pending SCRAM upgrade tasks out of the login. The caller puts them back if they are not finished.
     pub(crate) fn take_tasks(&mut self) -> Option<PendingScramUpgrades> {
         self.0.tasks.take()
     }

@@ -26,6 +26,8 @@ pub enum SaslMechanism {
     ScramSha1,
     /// PLAIN: the client sends its password, which is allowed only over TLS (RFC 4616).
     Plain,
+    /// A token from the provider's own system (RFC 7628).
+    OAuthBearer,
     /// Login without an account (RFC 4505).
     Anonymous,
     /// A FAST token, with the channel binding `tls-exporter`. Token mechanisms are listed separately from the others
@@ -44,7 +46,7 @@ pub(crate) type TokenChannelBinding = Option<ChannelBinding>;
 
 impl SaslMechanism {
     /// All supported SASL mechanisms, in order of preference.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::External,
         Self::ScramSha512Plus,
         Self::ScramSha256Plus,
@@ -53,6 +55,7 @@ impl SaslMechanism {
         Self::ScramSha256,
         Self::ScramSha1,
         Self::Plain,
+        Self::OAuthBearer,
         Self::Anonymous,
         Self::HtSha256Expr,
         Self::HtSha256Endp,
@@ -70,6 +73,7 @@ impl SaslMechanism {
             Self::ScramSha256 => "SCRAM-SHA-256",
             Self::ScramSha1 => "SCRAM-SHA-1",
             Self::Plain => "PLAIN",
+            Self::OAuthBearer => "OAUTHBEARER",
             Self::Anonymous => "ANONYMOUS",
             Self::HtSha256Expr => "HT-SHA-256-EXPR",
             Self::HtSha256Endp => "HT-SHA-256-ENDP",

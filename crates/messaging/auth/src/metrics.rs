@@ -49,7 +49,7 @@ label! {
         Timeout = "timeout",
         /// The store did not answer.
         StoreError = "store_error",
-        /// The hashing queue was full, or no random bytes were available.
+        /// The hashing queue was full, the directory did not answer, or no random bytes were available.
         Internal = "internal",
     }
 }
@@ -111,7 +111,7 @@ impl AuthMetrics {
                 "Login attempts. Profile `legacy`: RFC 6120 SASL; `fast`: with a token (XEP-0484). \
                  Result `unbound`: authenticated, but bound no resource; `policy`: asked for \
                  something not offered, or failed too often; `internal`: a server problem, such as \
-                 a full password hashing queue.",
+                 a full password hashing queue or an unavailable directory.",
             ),
             tokens: registry.counters(
                 "login_tokens_total",
@@ -182,6 +182,7 @@ impl MetricLabel for MechanismLabel {
         Self(Some(SaslMechanism::ScramSha256)),
         Self(Some(SaslMechanism::ScramSha1)),
         Self(Some(SaslMechanism::Plain)),
+        Self(Some(SaslMechanism::OAuthBearer)),
         Self(Some(SaslMechanism::Anonymous)),
         Self(Some(SaslMechanism::HtSha256Expr)),
         Self(Some(SaslMechanism::HtSha256Endp)),

@@ -47,6 +47,8 @@ pub struct SaslOffer {
     tokens: Vec<SaslMechanism>,
     channel_bindings: Vec<ChannelBinding>,
     encrypted: bool,
+    /// The settings of the host, if it has a directory.
+    directory_host: Option<Box<HostAuthConfig>>,
 }
 
 // === impl ChannelBinding ===
@@ -118,6 +120,8 @@ impl SaslOffer {
             SaslMechanism::Plain => policy.plain && encrypted,
             SaslMechanism::Anonymous => policy.anonymous,
             token if token.token_binding().is_some() => false,
+            // A directory needs the secret itself, and clients choose SCRAM if it is offered.
+            _ if policy.directory.is_some() => false,
             scram => {
                 let allowed = |hash| policy.strongest_scram.allows(hash);
                 scram.scram_hash().is_some_and(allowed)
@@ -140,7 +144,23 @@ impl SaslOffer {
             mechanisms: SaslMechanism::ALL.into_iter().filter(offered).collect(),
             channel_bindings,
             encrypted,
+            directory_host: policy.directory.is_some().then(|| Box::new(policy.clone())),
         }
+    }
+
+    /// Adds OAUTHBEARER, if the stream is encrypted (RFC 7628 §3).
+    pub(crate) fn add_oauth(&mut self) {
+        if self.encrypted {
+            self.mechanisms.push(SaslMechanism::OAuthBearer);
+            self.mechanisms.sort_unstable();
+        }
+    }
+
+    /// Whether a directory decides on this account's logins.
+    pub(crate) fn is_external(&self, account: &BareJid) -> bool {
+        self.directory_host
+            .as_ref()
+            .is_some_and(|it| !it.is_local_account(account))
     }
 
     /// The mechanisms for `<mechanisms/>`, strongest first.
@@ -157,7 +177,7 @@ impl SaslOffer {
     /// The names of the offered SCRAM upgrade tasks (XEP-0480). They are the same for all accounts, so they do not
     /// reveal which keys an account has.
     pub fn upgrades(&self) -> Vec<&'static str> {
-        if self.encrypted {
+        if self.encrypted && self.directory_host.is_none() {
             upgrade::HASHES.map(upgrade::name).to_vec()
         } else {
             Vec::new()
@@ -335,6 +355,7 @@ mod tests {
     #[test]
     fn the_downgrade_hash_is_that_of_the_example_in_xep_0474() {
         let offer = SaslOffer {
+            directory_host: None,
             mechanisms: vec![SaslMechanism::ScramSha1Plus, SaslMechanism::ScramSha1],
             tokens: vec![SaslMechanism::HtSha256None],
             channel_bindings: vec![

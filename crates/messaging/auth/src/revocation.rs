@@ -48,6 +48,7 @@ impl AccountManager {
         expected: Option<ScramCredentials>,
         password: String,
     ) -> Result<bool, AccountError> {
+        self.check_is_local(account)?;
         let (new, now) = (self.hash(password).await?, self.clock.unix_millis());
         // Until the version changes, a session with the old password could otherwise overwrite the new one.
         let lock = StatusChange::PasswordLock(now + PASSWORD_LOCK_MILLIS);
@@ -82,6 +83,7 @@ impl AccountManager {
         session: &PasswordChanger,
         password: String,
     ) -> Result<Option<u64>, AccountError> {
+        self.check_is_local(account)?;
         let new = self.hash(password).await?;
         let old = self.store.credentials(account).await?;
         let old = old.ok_or(AccountError::NoSuchAccount)?;
@@ -104,7 +106,7 @@ impl AccountManager {
         access.revoke(revocation);
         let renewed = kept.into_iter().map(|(name, mut it)| {
             it.credential_version = Some(access.version(it.client_id()));
-            put(PushRegistration::KIND, &name, &it)
+            PushRegistration::write(name, it.to_record())
         });
         self.revoke(account, revocation, renewed.collect()).await?;
         // A reset between the two writes must win.
@@ -117,13 +119,37 @@ impl AccountManager {
         Ok(Some(access.version(client)))
     }
 
+    /// Checks a password against the account's stored keys.
+    pub async fn has_password(
+        &self,
+        account: &BareJid,
+        password: &str,
+    ) -> Result<bool, AccountError> {
+        let credentials = self
+            .store
+            .credentials(account)
+            .await?
+            .ok_or(AccountError::NoSuchAccount)?;
+        let password = crate::password::prepare(password, crate::SaslprepMode::Query)?;
+        let hash = crate::authenticator::PLAIN_HASHES
+            .into_iter()
+            .find(|it| !credentials.keys(*it).is_missing());
+        let check =
+            move || hash.is_some_and(|it| crate::verify(&password, it, credentials.keys(it)));
+        Ok(self.hashing.run(check).await?)
+    }
+
     /// Revokes all grants of an account, and forgets its clients. The password stays.
     pub async fn log_out(&self, account: &BareJid) -> Result<(), AccountError> {
         let clients = AccountRecordWrite::Clear {
             kind: CLIENT_RECORD_KIND,
         };
         let revocation = new_revocation(self.clock.unix_millis())?;
-        self.revoke(account, revocation, vec![clients]).await
+        let mut writes = vec![clients];
+        if self.directory_name(account).is_some() {
+            writes.push(StatusChange::LoggedOut(revocation.at).into_write());
+        }
+        self.revoke(account, revocation, writes).await
     }
 
     /// Gives a new account a version that no earlier account of this name had.
@@ -143,7 +169,7 @@ impl AccountManager {
     }
 
     /// Stores a new version, deletes the stored grants and applies `further`, in one step.
-    async fn revoke(
+    pub(crate) async fn revoke(
         &self,
         account: &BareJid,
         revocation: Revocation,
@@ -194,7 +220,7 @@ pub(crate) async fn revoke_client(
         .map(drop)
 }
 
-fn new_revocation(at: u64) -> Result<Revocation, StoreError> {
+pub(crate) fn new_revocation(at: u64) -> Result<Revocation, StoreError> {
     let unavailable = |error| StoreError::Unavailable(format!("no random bytes: {error}"));
     let version = getrandom::u64().map_err(unavailable)?;
     Ok(Revocation { version, at })

@@ -18,7 +18,25 @@ use crate::upgrade::{self, ScramUpgradeTask};
 
 impl Authenticator {
     /// Verifies a token login (XEP-0484 §"Client authenticates using FAST").
-    pub(crate) async fn find_tokens(
+    pub(crate) async fn log_in_with_token(
+        &self,
+        login: &mut SaslLogin,
+        claim: &ClaimedIdentity,
+    ) -> Result<SaslStepOutcome, LoginFailure> {
+        let outcome = self.inner.lookups.run(self.find_tokens(login, claim)).await;
+        let outcome = outcome.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))??;
+        // Last, so that a slow directory holds no lock that the logins of other hosts need.
+        if let Some(account) = claim.account().filter(|it| login.offer().is_external(it)) {
+            let confirmed = Box::pin(self.confirm_token(login, account)).await;
+            confirmed.map_err(|failure| LoginFailure {
+                may_be_a_guess: false,
+                ..failure
+            })?;
+        }
+        Ok(outcome)
+    }
+
+    async fn find_tokens(
         &self,
         login: &mut SaslLogin,
         claim: &ClaimedIdentity,
@@ -168,6 +186,7 @@ impl Authenticator {
             knows_password: success.mechanism.proves_password(),
             sasl2_options: wishes,
             token: token.as_deref(),
+            tokens_expire: login.claimed().grants_until,
         };
         success.grants = self.inner.clients.record_login(arrival).await;
         Ok(SaslStepOutcome::Success(success))

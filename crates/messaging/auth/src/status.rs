@@ -9,10 +9,12 @@ use rookery_storage::{
     StoreError, WriteFencingToken,
 };
 
+use crate::directory::DirectoryLink;
 use crate::host_records::{HostMessageKind, put, removal};
 
 const CREATED: &str = "created";
 const LAST_LOGIN: &str = "last_login";
+const LOGGED_OUT: &str = "logged_out";
 const LAST_USE: &str = "last_use";
 pub(crate) const PASSWORD_LOCK: &str = "password_lock";
 const MOTD: &str = "motd";
@@ -40,6 +42,10 @@ pub struct AccountStatus {
     pub motd: Option<u64>,
     /// Whether the account was sent a welcome message.
     pub is_welcomed: bool,
+    /// The directory's last answer, for an external account.
+    pub link: Option<DirectoryLink>,
+    /// When an operator last logged an external account out.
+    pub logged_out: Option<u64>,
 }
 
 /// A change to an account's status.
@@ -47,6 +53,7 @@ pub struct AccountStatus {
 pub(crate) enum StatusChange {
     Created(u64),
     LoggedIn(u64),
+    LoggedOut(u64),
     Used(u64),
     PasswordLock(u64),
     Ban(Option<AccountBan>),
@@ -82,6 +89,10 @@ impl AccountStatus {
                 LAST_LOGIN => status.last_login = time()?,
                 LAST_USE => status.last_use = time()?,
                 PASSWORD_LOCK => status.password_lock = time()?.filter(|it| now < *it),
+                LOGGED_OUT => status.logged_out = time()?,
+                DirectoryLink::RECORD => {
+                    status.link = Some(DirectoryLink::from_record(&record.value)?);
+                }
                 MOTD => status.motd = time()?,
                 WELCOME => status.is_welcomed = true,
                 BAN => status.ban = Some(AccountBan::from_record(&record.value)?),
@@ -116,6 +127,7 @@ impl StatusChange {
         let (name, at) = match self {
             Self::Created(at) => (CREATED, at),
             Self::LoggedIn(at) => (LAST_LOGIN, at),
+            Self::LoggedOut(at) => (LOGGED_OUT, at),
             Self::Used(at) => (LAST_USE, at),
             Self::PasswordLock(until) => (PASSWORD_LOCK, until),
             Self::Notified(HostMessageKind::Motd, at) => (MOTD, at),

@@ -220,6 +220,11 @@ pub trait ClusterPeerRouting: Send + Sync + fmt::Debug {
     /// The bound sessions of an account, with their nodes.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
+    /// Keeps the accounts that have a session. May also keep those whose node has just died.
+    fn retain_online(&self, accounts: &mut Vec<&BareJid>) {
+        accounts.retain(|it| !self.sessions(it).is_empty());
+    }
+
     /// The sessions of an account that have moved between nodes.
     ///
     /// Only bound sessions move, so these are certainly bound. Any other session in the routing table may still be

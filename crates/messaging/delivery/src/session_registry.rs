@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use rookery_stanza::Jid;
+use rookery_stanza::{BareJid, Jid};
 
 use crate::hooks::Hooks;
 use crate::session::{SessionDeliverySink, SessionId, SessionKey};
@@ -128,6 +128,27 @@ impl SessionRegistry {
             .filter_map(|(jid, entry)| entry.resolve(jid))
             .take(limit)
             .collect()
+    }
+
+    /// The keys of `accounts` that have a session. Examines the smaller of the two collections.
+    pub fn online_among<'a, T>(&self, accounts: &'a BTreeMap<BareJid, T>) -> Vec<&'a BareJid> {
+        let sessions = self.0.sessions.lock();
+        if sessions.len() < accounts.len() {
+            let mut found: Vec<_> = sessions
+                .keys()
+                .filter_map(|it| Some(accounts.get_key_value(it.bare_str())?.0))
+                .collect();
+            found.dedup();
+            return found;
+        }
+        let is_online = |account: &&BareJid| {
+            let later =
+                sessions.range::<str, _>((Bound::Excluded(account.as_str()), Bound::Unbounded));
+            later
+                .take_while(|(it, _)| it.as_str().starts_with(account.as_str()))
+                .any(|(it, _)| it.bare_str() == account.as_str())
+        };
+        accounts.keys().filter(is_online).collect()
     }
 
     /// The number of sessions.

@@ -61,10 +61,10 @@ pub trait RosterView: Send + Sync + fmt::Debug {
     /// Whether the contact `jid` is in this roster group. With `None`, whether the group has any contact.
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool;
 
-    /// The contacts that receive the account's presence.
+    /// The contacts that receive the account's presence, without the offline members of shared groups.
     fn subscribers(&self) -> Vec<Jid>;
 
-    /// The contacts whose presence the account receives.
+    /// The contacts whose presence the account receives, without the offline members of large shared groups.
     fn subscriptions(&self) -> Vec<Jid>;
 }
 

@@ -75,6 +75,8 @@ pub struct VirtualHost {
     pub privileged: BTreeMap<String, ComponentPrivileges>,
     /// Whether the host is suspended or being erased.
     pub is_suspended: bool,
+    /// Whether the users come from a directory, so that a name may be in use before it has an account.
+    pub has_directory: bool,
 }
 
 /// All virtual hosts of the server, and the domains of its components. Cheap to clone.
@@ -110,6 +112,7 @@ impl VirtualHost {
             components: Vec::new(),
             privileged: BTreeMap::new(),
             is_suspended: false,
+            has_directory: false,
         }
     }
 

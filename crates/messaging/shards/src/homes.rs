@@ -37,6 +37,11 @@ use crate::shard::{
 /// carries a batch of stanzas.
 const MAILBOX_CAPACITY: usize = 16_384;
 
+/// Creates an account if the host's directory has its user.
+pub(crate) type AccountProvisioner = Box<
+    dyn Fn(BareJid) -> BoxFuture<'static, Result<(), rookery_storage::StoreError>> + Send + Sync,
+>;
+
 /// The dependencies of an [`AccountRouter`].
 #[derive(Debug)]
 pub struct AccountRouterDeps {
@@ -97,6 +102,7 @@ impl AccountRouter {
         let clock = parts.clock;
         let config = ReloadableSettings::new(parts.config);
         let rules = Arc::new(SharedAccountContext {
+            groups: rookery_accounts::SharedGroups::new(),
             config: config.clone(),
             hosts: VirtualHosts::clone(&shards.hosts.get()),
             features: parts.features,
@@ -155,6 +161,23 @@ impl AccountRouter {
     /// Applies new settings.
     pub fn configure(&self, config: RouterConfig) {
         self.config.set(config);
+    }
+
+    /// Sets, once, the function that creates the account of a directory's user when the first stanza for it arrives.
+    pub fn set_provisioner(&self, provisioner: AccountProvisioner) {
+        drop(self.shards.provisioner.set(provisioner));
+    }
+
+    /// Replaces the shared groups of a host. The roster pushes follow.
+    pub async fn set_groups(&self, host: &str, groups: Option<Arc<rookery_accounts::HostGroups>>) {
+        for shard in 0..self.shards.all().len() {
+            self.shards
+                .send_to_shard(
+                    shard,
+                    crate::shard::SetGroups(host.to_owned(), groups.clone()),
+                )
+                .await;
+        }
     }
 
     /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
@@ -267,6 +290,7 @@ fn addresses(parts: &AccountRouterDeps, metrics: &RouterMetrics) -> Arc<AccountW
         loads,
         registering: InFlightCounter::default(),
         local_sessions: OnceLock::new(),
+        provisioner: OnceLock::new(),
     })
 }
 

@@ -14,7 +14,8 @@ use crate::operation::{AnyOperation, JsonFields, OperationSpec};
 use crate::operations::MAX_USERS_PER_BATCH;
 
 /// The plain strings that name an object.
-const NAMING_FIELDS: [&str; 17] = [
+const NAMING_FIELDS: [&str; 18] = [
+    "group",
     "jid",
     "host",
     "domain",

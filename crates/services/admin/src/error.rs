@@ -233,9 +233,10 @@ impl From<AccountError> for AdminError {
     fn from(error: AccountError) -> Self {
         let reason = error.to_string();
         match error {
-            AccountError::Store(_) | AccountError::Hashing(_) | AccountError::Randomness(_) => {
-                Self::failed(reason)
-            }
+            AccountError::Store(_)
+            | AccountError::Directory(_)
+            | AccountError::Hashing(_)
+            | AccountError::Randomness(_) => Self::failed(reason),
             AccountError::Address(_) | AccountError::NoLocalpart => {
                 ErrorCode::InvalidAccount.refuse_field("jid", format!("jid: {reason}"))
             }
@@ -243,11 +244,16 @@ impl From<AccountError> for AdminError {
                 ErrorCode::InvalidPassword.refuse_field("password", reason)
             }
             AccountError::UnknownHost(_) => ErrorCode::HostNotFound.refuse(reason),
-            AccountError::Exists => ErrorCode::AccountExists.refuse(reason),
+            AccountError::Exists | AccountError::Replaced => {
+                ErrorCode::AccountExists.refuse(reason)
+            }
             AccountError::Reserved => ErrorCode::NameReserved.refuse(reason),
             AccountError::InvalidLink => ErrorCode::InvalidLink.refuse(reason),
             AccountError::HostFull(_) => ErrorCode::LimitReached.refuse(reason),
-            AccountError::NoSuchAccount => ErrorCode::AccountNotFound.refuse(reason),
+            AccountError::External | AccountError::NotExternal => Self::refused(reason),
+            AccountError::NoSuchAccount | AccountError::Refused(_) => {
+                ErrorCode::AccountNotFound.refuse(reason)
+            }
         }
     }
 }

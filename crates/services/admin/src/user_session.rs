@@ -86,6 +86,7 @@ impl AdminServices {
         let _turn = SenderQueues::of(&self.node()?.metrics)
             .turn(account)
             .await?;
+        self.accounts.provision(account).await?;
         let credit = self.admit(account.domain()).await?;
         self.check_account(account).await?;
         let needs_ping = !stanzas.last().is_some_and(Stanza::is_request);

@@ -4,6 +4,7 @@
 //! clients (`vcard_avatar.rs`).
 
 use futures_util::FutureExt;
+use rookery_auth::directory::DirectoryLink;
 use rookery_extension::{
     ContactAddressKind, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
     IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
@@ -100,17 +101,24 @@ impl VCardFeature {
             .all(|node| self.eventing.may_read(node, context));
         let sees_profile = self.eventing.may_read_legacy_copy(vcard4::NODE, context);
         let has_avatar_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
+        // The user has not chosen to publish the directory's data, so strangers on other domains do not get it.
+        let sees_directory = context.host.has_directory
+            && (relation != SenderRelationToAccount::Stranger
+                || context.from.domain() == account.domain());
         let read = async move {
             let avatar = if sees_avatar {
                 avatar_conversion::photo(&records, &account).await?
             } else {
                 None
             };
-            let vcard = if sees_profile {
+            let mut vcard = if sees_profile {
                 read(&records, &account).await?
             } else {
                 None
             };
+            if sees_directory {
+                add_directory_fields(&records, &account, &mut vcard).await?;
+            }
             if vcard.is_none() && avatar.is_none() && relation != SenderRelationToAccount::Own {
                 return Err(Condition::ServiceUnavailable.into());
             }
@@ -203,6 +211,41 @@ pub(crate) async fn replace_from_vcard4(
     }
     let (kind, name) = (KIND, String::new());
     Ok(vcard.map_or(AccountRecordWrite::Remove { kind, name }, write))
+}
+
+/// Replaces the name and the e-mail address with those that the account's directory has.
+async fn add_directory_fields(
+    records: &QuotaLimitedRecordStore,
+    account: &BareJid,
+    vcard: &mut Option<Element>,
+) -> Result<(), StanzaError> {
+    let Some(record) = records
+        .read(
+            account,
+            rookery_storage::access::KIND,
+            Some(DirectoryLink::RECORD),
+        )
+        .await?
+        .pop()
+    else {
+        return Ok(());
+    };
+    let link =
+        DirectoryLink::from_record(&record.value).map_err(|error| to_stanza_error(&error))?;
+    let field = |name: &'static str| Element::new(name, NAMESPACE);
+    let name = field("FN").with_text(&link.name);
+    let email = field("EMAIL")
+        .with_child(field("INTERNET"))
+        .with_child(field("USERID").with_text(&link.email));
+    for (_, element) in [(link.name, name), (link.email, email)]
+        .into_iter()
+        .filter(|(text, _)| !text.is_empty())
+    {
+        let vcard = vcard.get_or_insert_with(empty);
+        vcard.retain_children(|child| child.name() != element.name());
+        vcard.push(element);
+    }
+    Ok(())
 }
 
 fn empty() -> Element {

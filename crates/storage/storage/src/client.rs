@@ -15,6 +15,8 @@ pub struct StoredClient {
     pub salt: Vec<u8>,
     /// The [credential version](crate::access) of the client's tokens.
     pub credential_version: Option<u64>,
+    /// No token is valid beyond this time, because the credential that the client logged in with ends then.
+    pub tokens_expire: Option<u64>,
     /// Time of the client's first login.
     pub first_seen: u64,
     /// Time of the client's last login, accurate to about an hour.

@@ -14,6 +14,8 @@ pub const ALL: &[&str] = &[
     "correspondent",
     "directed_presence",
     "host.certificate",
+    "host.group",
+    "host.group_member",
     "host.invitation",
     "host.message",
     "host.options",

@@ -46,7 +46,7 @@ impl LoginCheckCredentials {
                 BenchTransportMode::Starttls
             },
             ca: security.ca.clone(),
-            mechanism: BenchSaslMechanism::Scram,
+            mechanism: BenchSaslMechanism::Best,
             stream_management: true,
             users: 1,
             user: self.user.clone(),

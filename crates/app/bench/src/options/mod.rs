@@ -71,6 +71,13 @@ pub struct BenchOptions {
     #[arg(long, global = true, default_value = "benchmark")]
     #[serde(skip)]
     pub password: String,
+    /// A file with one token per line and account, starting with account --first; PLAIN sends it instead of --password
+    #[arg(long, global = true, value_name = "FILE")]
+    #[serde(skip)]
+    pub login_tokens: Option<String>,
+    /// Make `login` measure each account's first login instead of its second
+    #[arg(long, global = true)]
+    pub cold: bool,
     /// Contacts per account; they are the accounts with the next lower and higher numbers
     #[arg(long, global = true, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1000))]
     pub contacts: u32,
@@ -131,6 +138,8 @@ pub enum BenchSaslMechanism {
     ScramSha256,
     /// The best SCRAM that the server offers, bound to the TLS channel if it can be (RFC 9266).
     Scram,
+    /// Like `scram`, but PLAIN on a host that offers no SCRAM
+    Best,
     /// PLAIN (RFC 4616).
     Plain,
     /// No authentication, for the baseline relay `crates/app/bench/examples/relay.rs` in place of an XMPP server.
@@ -273,6 +282,8 @@ impl Default for BenchOptions {
             first: 0,
             user: "user%d".to_owned(),
             password: "benchmark".to_owned(),
+            login_tokens: None,
+            cold: false,
             contacts: 20,
             seconds: 6,
             warm_up: 2,
@@ -293,7 +304,7 @@ impl BenchSaslMechanism {
         match self {
             Self::ScramSha1 => "SCRAM-SHA-1",
             Self::ScramSha256 => "SCRAM-SHA-256",
-            Self::Scram => "SCRAM",
+            Self::Scram | Self::Best => "SCRAM",
             Self::Plain => "PLAIN",
             Self::None => "no login",
         }

@@ -11,7 +11,8 @@ pub(super) async fn run(
 ) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
     // Log in once before measuring. That caches the SCRAM keys, so the client's key derivation is not measured.
-    let (sessions, _) = harness.log_in(0..users).await?;
+    let warm_up_users = if command.options.cold { 0 } else { users };
+    let (sessions, _) = harness.log_in(0..warm_up_users).await?;
     harness.close_sessions(sessions).await?;
     let begun = harness.mark()?;
     let (sessions, latency) = harness.log_in(0..users).await?;

@@ -21,6 +21,8 @@ pub(crate) struct LoginContext {
     pub(crate) resource: &'static str,
     tls: Option<BenchTlsConnector>,
     pub(crate) accounts: ScramKeyCache,
+    /// The lines of `--login-tokens`, by account index.
+    tokens: Vec<String>,
 }
 
 // === impl LoginContext ===
@@ -33,12 +35,22 @@ impl LoginContext {
             | BenchTransportMode::Tls
             | BenchTransportMode::Websocket => Some(BenchTlsConnector::new(&options)?),
         };
+        let tokens = crate::accounts::tokens(&options)?;
         Ok(Self {
             options,
             resource: "bench",
             tls,
             accounts: ScramKeyCache::new(),
+            tokens,
         })
+    }
+
+    /// The token or password that an account sends with PLAIN.
+    pub(crate) fn plain_password(&self, index: u32) -> &str {
+        let token = usize::try_from(index)
+            .ok()
+            .and_then(|it| self.tokens.get(it));
+        token.unwrap_or(&self.options.password).as_str()
     }
 
     /// Connects, authenticates and binds.

@@ -364,7 +364,7 @@ impl BenchSession {
         self.mechanism = name;
         let user = accounts::user(options, index);
         let Some(hash) = hash else {
-            let message = format!("\0{user}\0{}", options.password);
+            let message = format!("\0{user}\0{}", login.plain_password(index));
             self.send(&profile.begin(name, &message)).await?;
             return self.expect_success(&user, profile).await.map(drop);
         };

@@ -53,6 +53,7 @@ pub(crate) struct NodeContext {
     pub(crate) control_runtime: Handle,
     pub(crate) drain_signal: DrainSignal,
     pub(crate) hosts: ServedHosts,
+    pub(crate) directories: Arc<rookery_directory::DirectorySet>,
     pub(crate) components: ComponentRegistry,
     pub(crate) built_in: BuiltInServices,
     pub(crate) sessions: SessionRegistry,
@@ -123,6 +124,7 @@ impl NodeContext {
             services = services.with_federation(Arc::new(servers.clone()), hosts.names.clone());
         }
         Ok(Self {
+            directories: crate::directories::open(&settings, &hosts, &control, &registry)?,
             config,
             settings,
             size_file: loaded.file.as_deref().map(crate::cluster_size::file),
@@ -352,12 +354,12 @@ impl NodeContext {
         cluster: Option<&JoinedCluster>,
         certificates: &Arc<CertificateStore>,
         listening: &rookery_c2s::RunningClientListeners,
-        workers: usize,
+        arbiters: &WorkerThreads,
     ) -> Result<(), NodeError> {
         let (settings, scope) = (self.settings.clone(), &self.scopes.node);
         crate::admission::start(
             settings.clone(),
-            workers,
+            arbiters.handles().len(),
             &self.registry,
             self.clock.clone(),
             scope,

@@ -124,7 +124,7 @@ impl HostControl for HostAdmin {
         if host == ADDRESS {
             return Err(ErrorCode::NameReserved.refuse(format!("{host} is reserved")));
         }
-        let options = parse_options(host, options)?;
+        let options = parse_options(&self.registry, host, options)?;
         check_certificate(host, certificate.as_ref())?;
         let served = &self.registry.served;
         if served.all_domains.contains(host) || self.registry.catalog.contains(host).await? {
@@ -156,8 +156,11 @@ impl HostControl for HostAdmin {
 
     async fn configure(&self, host: &str, options: &[String]) -> AdminResult<PendingNodes> {
         self.check_is_stored(host).await?;
-        self.commit(host, HostChange::SetOptions(parse_options(host, options)?))
-            .await
+        self.commit(
+            host,
+            HostChange::SetOptions(parse_options(&self.registry, host, options)?),
+        )
+        .await
     }
 
     async fn set_certificate(
@@ -255,7 +258,11 @@ fn check_webhook(webhook: &WebhookSettings) -> AdminResult<()> {
     checked.map_err(|error| AdminError::invalid(error.key(), error.problem()))
 }
 
-fn parse_options(host: &str, assignments: &[String]) -> AdminResult<HostOptions> {
+fn parse_options(
+    registry: &HostRegistry,
+    host: &str,
+    assignments: &[String],
+) -> AdminResult<HostOptions> {
     let mut options = HostOptions::default();
     let invalid = |problem| AdminError::invalid("options", problem);
     assignments
@@ -268,6 +275,7 @@ fn parse_options(host: &str, assignments: &[String]) -> AdminResult<HostOptions>
         )));
     }
     options.to_section(host).map_err(invalid)?;
+    registry.check_directory(host, &options).map_err(invalid)?;
     Ok(options)
 }
 

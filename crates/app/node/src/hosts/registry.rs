@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_admin::access::TokenEntry;
-use rookery_config::{HostSection, RookeryConfig};
+use rookery_config::{HostOptions, HostSection, RookeryConfig};
 use rookery_storage::StoreError;
 use rookery_tls::{CertificateStore, UploadedCertificate};
 
@@ -173,6 +173,22 @@ impl HostRegistry {
     /// The webhooks of the served hosts.
     pub fn webhooks(&self) -> BTreeMap<String, rookery_webhooks::HostWebhook> {
         self.served.webhooks()
+    }
+
+    /// Checks that a host's options would fit the configured directories after these changes.
+    pub(super) fn check_directory(&self, host: &str, changes: &HostOptions) -> Result<(), String> {
+        let sources = self.sources.lock();
+        let mut options = sources
+            .stored
+            .get(host)
+            .and_then(|it| it.entry.options().ok())
+            .unwrap_or_default();
+        options.0.extend(changes.0.clone());
+        let problem = options
+            .to_section(host)
+            .ok()
+            .and_then(|it| it.directory_problem(&sources.file.directory));
+        problem.map_or(Ok(()), |(key, problem)| Err(format!("{key}: {problem}")))
     }
 
     /// The tokens that are not revoked.

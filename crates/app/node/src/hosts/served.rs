@@ -30,6 +30,8 @@ pub(crate) struct ServedHosts {
     /// The domains whose archives can be searched.
     pub(crate) searchable: DomainSet,
     pub(crate) auth: ReloadableSettings<HashMap<String, HostAuthConfig>>,
+    pub(crate) directories: rookery_auth::directory::Directories,
+    pub(crate) notifier: rookery_auth::ChangeNotifier,
     pub(crate) retention: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
     /// The service domains that the configuration names itself.
     pub(super) configured_services: DomainSet,
@@ -171,8 +173,9 @@ fn hosts(config: &RookeryConfig, closed: &DomainSet) -> VirtualHosts {
         contacts: contacts(&host.contact),
         anonymous: host.auth.anonymous,
         anonymous_federation: host.auth.anonymous_federation,
-        registration: host.registration,
-        invitations: host.invitations,
+        has_directory: host.auth.directory.is_some(),
+        registration: host.registration && host.auth.directory.is_none(),
+        invitations: host.invitations && host.auth.directory.is_none(),
         user_search: host.user_search,
         archive: host.archive.unwrap_or(config.archive.enabled),
         archive_search: host.archive_search,

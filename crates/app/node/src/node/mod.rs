@@ -27,7 +27,7 @@ use crate::identity::{StoreChange, StoreWatch};
 use crate::stopwatch::StartupStopwatch;
 use crate::stores::OpenedStores;
 use crate::threads::WorkerThreads;
-use crate::{saved_sessions, systemd, web};
+use crate::{directories, saved_sessions, systemd, web};
 use rookery_config::{LoadedConfig, RookeryConfig};
 
 /// A running node.
@@ -135,16 +135,17 @@ impl ServerNode {
         let files = context.files(stores)?;
         let accounts = context.accounts(hosts, stores, files.clone())?;
         let (auth, joined) = (accounts.authenticator(), cluster.as_ref());
-        let features = context.features(stores, accounts.accounts(&auth), files.clone())?;
+        let manager = accounts.accounts(&auth);
+        let features = context.features(stores, manager.clone(), files.clone())?;
         let router = context.router(&features, stores, joined, arbiters);
+        let groups = directories::connect(context, manager, &router, joined).await?;
         let homes = homes(&router, joined.zip(events), context)?;
         let others = joined.map(JoinedCluster::peer_sessions);
         let saved_sessions = SessionSaver::new(others.clone().map(peers));
         watch.lap(StartupPhase::Runtime);
-        let operations = context.operations(&accounts, &auth, &router, &homes, joined);
-        let lease = JoinedCluster::lease(joined);
-        let transfer = Arc::new(saved_sessions.clone());
-        let shared: SessionDependencies = (homes, stores.log(), Some(transfer), lease);
+        let operations = context.operations(&accounts, &auth, &groups, &homes, joined);
+        let (lease, transfer) = (JoinedCluster::lease(joined), saved_sessions.clone());
+        let shared: SessionDependencies = (homes, stores.log(), Some(Arc::new(transfer)), lease);
         let clients = context.clients(arbiters, auth, certificates, features, shared)?;
         router.set_local_sessions(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
@@ -158,10 +159,8 @@ impl ServerNode {
         api.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
         let handover = JoinedCluster::serve(joined, context, &router, &listening).await?;
-        let removals = operations.clone().apply_deferred_removals();
-        context.scopes.node.spawn("deferred removals", removals)?;
-        let workers = arbiters.handles().len();
-        context.serve(stores, joined, certificates, &listening, workers)?;
+        context.start_upkeep(&operations, &groups, stores, joined)?;
+        context.serve(stores, joined, certificates, &listening, arbiters)?;
         Ok(Self {
             context: base.context,
             drain: base.drain,

@@ -210,6 +210,10 @@ impl ClusterPeerRouting for ClusterRouter {
         Some(self.first_epoch.saturating_add(since))
     }
 
+    fn retain_online(&self, accounts: &mut Vec<&BareJid>) {
+        self.table.retain_online(accounts);
+    }
+
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)> {
         let routes = self.table.routes(account);
         let mut sessions: Vec<(SessionKey, NodeId)> = Vec::with_capacity(routes.len());

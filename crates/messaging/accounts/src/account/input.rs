@@ -75,6 +75,8 @@ pub enum AccountInput {
     Expired(SessionId),
     /// Contacts may have missed this session's presence and its probes, because their sessions were saved on disk.
     RepeatPresence(SessionId),
+    /// The shared groups have changed, or pushes of an earlier change are left.
+    GroupsChanged,
     /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
     /// Another node asks to get back the stanzas that it sent and that are still queued here,
@@ -192,7 +194,23 @@ impl AccountInput {
             | Self::Recall
             | Self::Expired(_)
             | Self::RepeatPresence(_)
+            | Self::GroupsChanged
             | Self::SessionsLost(_) => false,
+        }
+    }
+
+    /// Whether this input is a reason to create the account of a directory's user who has not logged in yet.
+    pub fn creates_account(&self) -> bool {
+        use MessageType::{Chat, Normal};
+        let Self::Received(stanza, _) = self else {
+            return false;
+        };
+        match stanza.kind {
+            StanzaType::Message(Chat | Normal) | StanzaType::Presence(PresenceType::Subscribe) => {
+                true
+            }
+            StanzaType::Iq(IqType::Get) => stanza.has("vCard", "vcard-temp"),
+            _ => false,
         }
     }
 

@@ -113,6 +113,8 @@ pub struct SharedAccountContext {
     pub config: ReloadableSettings<RouterConfig>,
     /// The hosts of this server.
     pub hosts: VirtualHosts,
+    /// The shared groups of the hosts.
+    pub groups: crate::SharedGroups,
     /// The installed features.
     pub features: InstalledFeatures,
     /// The handlers of domains other than the hosts, such as room services and components.
@@ -222,7 +224,7 @@ impl Account {
         // If the account was just removed, keep its roster in memory, because its contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
-            self.roster = AccountRoster::from(state.roster);
+            self.roster.load(state.roster);
             self.directed = directed::DirectedPresence::read(&self.jid, &state.data);
             self.owed.update_from_tail(tail);
             self.writer.continue_after(tail.last);
@@ -334,6 +336,7 @@ impl Account {
             AccountInput::RepeatPresence(session) => {
                 self.repeat_presence(session, cx, step.next_effects());
             }
+            AccountInput::GroupsChanged => self.groups_changed(cx, step.next_effects()),
             AccountInput::Registered(sessions) => self.register(sessions, cx, step),
             // Nothing to do here: the actor that runs the account answers a `Recall`, which is
             // another node's request to get its unprocessed stanzas back.

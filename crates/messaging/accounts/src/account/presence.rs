@@ -128,7 +128,8 @@ impl Account {
         let subscribers = self.roster.subscribers();
         let shown = subscribers.filter(|to| features.shows_presence(session, to, account));
         let subscribers: Vec<Jid> = shown.collect();
-        if !subscribers.is_empty() {
+        // After a restart, the members of shared groups may only seem offline, and the shard then repeats the broadcast.
+        if !subscribers.is_empty() || !self.roster.shared.is_empty() {
             out.push(AccountEffect::FanOut {
                 stanza,
                 to: subscribers,
@@ -215,6 +216,9 @@ impl Account {
 
     /// Sends unavailable presence for every resource to a former subscriber (§3.2.2, §3.3.3).
     pub(super) fn hide_presence(&self, to: &Jid, out: &mut AccountEffects) {
+        if self.roster.shared.is_subscriber(to.bare_str()) {
+            return;
+        }
         for (session, _) in self.sessions.available() {
             let gone = Stanza::presence(PresenceType::Unavailable);
             out.route(gone.with_from(session.key.jid.clone()).with_to(to.clone()));

@@ -70,7 +70,7 @@ impl Account {
                 RosterWrite::Remove(tombstone) => item::removal(&tombstone.jid),
                 RosterWrite::Put(_) | RosterWrite::RemoveUnlisted(_) => continue,
             };
-            let query = item::query(update.version, [changed]);
+            let query = item::query(update.version.to_string(), [changed]);
             let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(query));
             let push = push.with_from(self.jid.to_jid());
             for reader in &readers {

@@ -84,7 +84,7 @@ impl Account {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return out.ignore(stanza);
         };
-        if self.roster.is_pending_in(from) {
+        if self.roster.is_pending_in(from) && !self.may_see(from) {
             // Do not answer: the usual reply, `unsubscribed`, would deny a subscription request that the user has yet
             // to decide on.
             return out.ignore(stanza);

@@ -44,6 +44,8 @@ pub(crate) struct AccountSession {
     pub(super) has_early_presence: bool,
     /// Whether `presence` comes from an earlier home, which may have crashed before the contacts answered its probes.
     pub(super) has_restored_presence: bool,
+    /// The version of the shared groups that the client's roster has.
+    pub(super) groups_version: u64,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
     /// When the session first became available, as the value of a counter that increases with each
@@ -124,6 +126,7 @@ impl AccountSession {
             presence: None,
             has_early_presence: false,
             has_restored_presence: false,
+            groups_version: 0,
             highest_priority: i8::MIN,
             available_since: None,
             directed_recipients: BTreeSet::new(),

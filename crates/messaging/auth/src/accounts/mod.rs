@@ -4,7 +4,7 @@ mod import;
 mod quota;
 mod unserved;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
@@ -21,12 +21,13 @@ use rookery_storage::{
 };
 use zeroize::Zeroizing;
 
-use crate::AccountBan;
 use crate::account_error::AccountError;
 use crate::clients::ClientRegistry;
+use crate::directory::Directories;
 use crate::hashing::PasswordHashingPool;
 use crate::password::{ScramSalts, derive};
 use crate::status::{AccountStatus, StatusChange};
+use crate::{AccountBan, ChangeNotifier, HostAuthConfig};
 pub use import::NewAccount;
 pub use quota::AccountQuotas;
 pub use unserved::DeferredRemoval;
@@ -37,14 +38,17 @@ const CONCURRENT_CONTACT_WRITES: usize = 64;
 /// Manages the accounts of the served hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct AccountManager {
-    hosts: DomainSet,
+    pub(crate) hosts: DomainSet,
+    pub(crate) host_settings: ReloadableSettings<HashMap<String, HostAuthConfig>>,
+    pub(crate) directories: Directories,
+    notifier: ChangeNotifier,
     pub(crate) store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Deletes the data that a removed account has outside the store.
     external_data: Option<Arc<dyn RemovedAccountCleanup>>,
-    hashing: PasswordHashingPool,
+    pub(crate) hashing: PasswordHashingPool,
     hooks: Hooks,
-    iterations: u32,
+    pub(crate) iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
     lists: Vec<AccountReferenceLocations>,
@@ -95,6 +99,9 @@ impl AccountManager {
         Self {
             hosts,
             store,
+            host_settings: ReloadableSettings::default(),
+            directories: Directories::default(),
+            notifier: ChangeNotifier::default(),
             log: None,
             external_data: None,
             hashing,
@@ -154,6 +161,27 @@ impl AccountManager {
         }
     }
 
+    /// Sets the directories, the hosts' choices among them, and the receiver of the changes that follow from them.
+    #[must_use]
+    pub fn with_directories(
+        self,
+        directories: Directories,
+        host_settings: ReloadableSettings<HashMap<String, HostAuthConfig>>,
+        notifier: ChangeNotifier,
+    ) -> Self {
+        Self {
+            host_settings,
+            directories,
+            notifier,
+            ..self
+        }
+    }
+
+    /// Tells the running server about stored changes.
+    pub fn notifier(&self) -> &ChangeNotifier {
+        &self.notifier
+    }
+
     /// Whether this name has administrator rights, so that users must not register it.
     pub fn is_administrator(&self, account: &BareJid) -> bool {
         self.administrators.get().contains(account)
@@ -183,6 +211,18 @@ impl AccountManager {
         account: BareJid,
         credentials: ScramCredentials,
     ) -> Result<BareJid, AccountError> {
+        let account = self.insert_keys(account, credentials).await?;
+        self.store_first_version(&account, Some(self.clock.unix_millis()))
+            .await;
+        Ok(account)
+    }
+
+    /// Stores a new account without a credential version.
+    pub(crate) async fn insert_keys(
+        &self,
+        account: BareJid,
+        credentials: ScramCredentials,
+    ) -> Result<BareJid, AccountError> {
         let _places = self.take_place(&account).await?;
         let created = self
             .store
@@ -191,8 +231,6 @@ impl AccountManager {
         let account = creation_result(account, created.first())?;
         self.hooks
             .report(HookEvent::AccountCreated(account.clone()));
-        self.store_first_version(&account, Some(self.clock.unix_millis()))
-            .await;
         Ok(account)
     }
 
@@ -229,6 +267,16 @@ impl AccountManager {
             && let Some(contacts) = self.roster_contacts(&account).await?
         {
             self.write_removal_records(&account, contacts).await?;
+        }
+        // The erasure of a host deletes all its accounts, and nobody is logged in to see each step.
+        let is_open = || {
+            self.host_settings
+                .get()
+                .get(account.domain())
+                .is_some_and(|it| !it.is_suspended)
+        };
+        if self.leave_groups(&account).await? && is_open() {
+            self.notifier.reload_groups(account.domain()).await;
         }
         if let Some(belongings) = &self.external_data {
             // Ends the uploads in progress. A store that is too full for this write must still allow the deletion.
@@ -341,6 +389,16 @@ impl AccountManager {
         account: &BareJid,
         is_invited: bool,
     ) -> Result<(), AccountError> {
+        self.check_is_local(account)?;
+        self.clear_name(account, is_invited).await
+    }
+
+    /// Like [`Self::prepare_name`], but also for an external account.
+    pub(crate) async fn clear_name(
+        &self,
+        account: &BareJid,
+        is_invited: bool,
+    ) -> Result<(), AccountError> {
         if self.store.account_exists(account).await? {
             return Err(AccountError::Exists);
         }
@@ -358,16 +416,19 @@ impl AccountManager {
     async fn erase_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if let Some(log) = &self.log
             && log.tail(account).await? != LastIdAndUndeliveredCount::default()
+// Another node may have created the account meanwhile, and stored its first message.
+&& !self.store.account_exists(account).await?
         {
             log.erase(account).await?;
         }
         Ok(())
     }
 
-    /// Whether an account with this JID exists.
+    /// Whether an account with this JID exists, or would be created for a user of the directory.
     pub async fn exists(&self, jid: &str) -> Result<bool, AccountError> {
         let account = BareJid::parse(jid)?;
-        Ok(self.store.credentials(&account).await?.is_some())
+        Ok(self.store.credentials(&account).await?.is_some()
+            || self.find_new_user(&account).await?.is_some())
     }
 
     /// Lists up to `limit` accounts of `host`, ordered by localpart and starting after `after`.

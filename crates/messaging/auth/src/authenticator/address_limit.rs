@@ -33,6 +33,8 @@ impl Authenticator {
             mechanism: Some(mechanism),
             result: LoginResult::Policy,
             close: true,
+            cause: None,
+            may_be_a_guess: false,
         })
     }
 

@@ -10,12 +10,16 @@ use crate::metrics::LoginResult;
 /// A failed login: the SASL failure to send, the labels for the login metric, and whether to close
 /// the stream.
 pub(crate) struct LoginFailure {
-    pub(super) failure: SaslFailure,
+    pub(crate) failure: SaslFailure,
     /// Replaces the text of `failure`.
-    pub(super) text: Option<String>,
-    pub(super) mechanism: Option<SaslMechanism>,
-    pub(super) result: LoginResult,
-    pub(super) close: bool,
+    pub(crate) text: Option<String>,
+    pub(crate) mechanism: Option<SaslMechanism>,
+    pub(crate) result: LoginResult,
+    pub(crate) close: bool,
+    /// The cause for operators, if the condition does not tell it.
+    pub(crate) cause: Option<&'static str>,
+    /// Whether the failure counts against the client's address.
+    pub(crate) may_be_a_guess: bool,
 }
 
 // === impl LoginFailure ===
@@ -38,13 +42,15 @@ impl From<SaslFailure> for LoginFailure {
 }
 
 impl LoginFailure {
-    pub(super) fn new(failure: SaslFailure, result: LoginResult) -> Self {
+    pub(crate) fn new(failure: SaslFailure, result: LoginResult) -> Self {
         Self {
             failure,
             text: None,
             mechanism: None,
             result,
             close: false,
+            cause: None,
+            may_be_a_guess: failure.may_be_a_guess(),
         }
     }
 

@@ -2,31 +2,29 @@
 
 mod address_limit;
 mod failure;
+mod keys;
 mod status;
 
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
-use rookery_storage::{
-    AccountDataStore, ScramCredentials, ScramHash, StoreBurstKind, StoreBurstLimit,
-};
+use rookery_storage::{AccountDataStore, StoreBurstKind, StoreBurstLimit};
 use rookery_stream::SaslCondition;
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
 
 pub(crate) use self::failure::LoginFailure;
 use self::failure::require_offered_mechanism;
+pub(crate) use self::keys::PLAIN_HASHES;
 pub(crate) use self::status::refuse_if_banned;
 use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::FakeScramKeyGenerator;
-use crate::exchange::{
-    SaslContext, SaslEntropy, SaslExchange, SaslStepOutcome, ScramKeyLookupResult, ScramKeyRequest,
-};
+use crate::exchange::{SaslContext, SaslEntropy, SaslExchange, SaslStepOutcome};
 use crate::failed_logins::FailedLogins;
 use crate::hashing::PasswordHashingPool;
 use crate::login::{
@@ -36,14 +34,9 @@ use crate::mechanism::SaslMechanism;
 use crate::metrics::{AuthMetrics, LoginMetricGuard, LoginResult, MechanismLabel};
 use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 use crate::sasl2::{begin_task, finish_task};
-use crate::upgrade;
 
 /// How long a login waits for the store. It does not ride out a failover, because clients give up and retry anyway.
-const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(15);
-
-/// The SCRAM hashes to verify a PLAIN password with, in order of preference. The server uses the
-/// first one for which the account has stored keys.
-const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, ScramHash::Sha1];
+pub(crate) const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Authenticates clients with SASL. Clones are cheap and share state.
 #[derive(Clone)]
@@ -56,7 +49,8 @@ pub(crate) struct AuthenticatorState {
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) clients: ClientRegistry,
     hashing: PasswordHashingPool,
-    lookups: StoreBurstLimit,
+    pub(crate) lookups: StoreBurstLimit,
+    pub(crate) accounts: OnceLock<crate::AccountManager>,
     clock: Clock,
     decoys: FakeScramKeyGenerator,
     pub(crate) iterations: u32,
@@ -140,6 +134,7 @@ impl Authenticator {
                 queue,
             ),
             lookups,
+            accounts: OnceLock::new(),
             clock: services.clock,
             decoys: FakeScramKeyGenerator::new(services.secret, config.iterations),
             iterations: config.iterations,
@@ -182,11 +177,18 @@ impl Authenticator {
     /// Clients verify a hash of that list (XEP-0474).
     pub fn offer(&self, host: &str, protection: Option<&TlsAuthCapabilities>) -> SaslOffer {
         let unknown = HostAuthConfig::default();
-        SaslOffer::new(
+        let mut offer = SaslOffer::new(
             host,
             self.inner.hosts.get().get(host).unwrap_or(&unknown),
             protection,
-        )
+        );
+        if self
+            .directory_of(host)
+            .is_some_and(|(_, it)| it.token_error().is_some())
+        {
+            offer.add_oauth();
+        }
+        offer
     }
 
     /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no SASL mechanism that
@@ -227,13 +229,15 @@ impl Authenticator {
             Ok(SaslStepOutcome::FindTokens(claim)) => {
                 let this = self.clone();
                 LoginStepResult::Pending(Box::pin(async move {
-                    let outcome = this
-                        .inner
-                        .lookups
-                        .run(this.find_tokens(&mut login, &claim))
-                        .await;
-                    let outcome = outcome
-                        .unwrap_or_else(|_| Err(LoginFailure::temporary(LoginResult::StoreError)));
+                    let outcome = this.log_in_with_token(&mut login, &claim).await;
+                    this.outcome_to_reply(login, outcome)
+                }))
+            }
+            Ok(SaslStepOutcome::AskDirectory(credential)) => {
+                let this = self.clone();
+                LoginStepResult::Pending(Box::pin(async move {
+                    let answer = this.ask_directory(&mut login, credential).await;
+                    let outcome = this.complete_sasl2_login(&mut login, answer).await;
                     this.outcome_to_reply(login, outcome)
                 }))
             }
@@ -308,74 +312,6 @@ impl Authenticator {
         }
     }
 
-    /// Loads the account's SCRAM keys and continues the SASL exchange with them. For PLAIN, also verifies the
-    /// password.
-    async fn find_keys_and_verify(
-        &self,
-        login: &mut SaslLogin,
-        wanted: ScramKeyRequest,
-    ) -> Result<SaslStepOutcome, LoginFailure> {
-        let account = wanted.claim.account();
-        login.set_claimed(ClaimedAccount::named(account));
-        let read = self.read_status_and_keys(account);
-        let read = self.inner.lookups.run(read).await.flatten();
-        let (status, credentials) =
-            read.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
-        let (found, known) = self.select_keys(login.host(), &wanted, credentials);
-        login.set_claimed(ClaimedAccount {
-            status,
-            is_looked_up: true,
-            has_keys: found.account_exists,
-            ..ClaimedAccount::named(account)
-        });
-        login.set_stored_key_info(known);
-        match login.with_exchange(|exchange, context| exchange.on_keys_found(context, found)) {
-            SaslStepOutcome::Verify(check) => {
-                let right = self.inner.hashing.run(move || check.run()).await;
-                let right = right.map_err(|_| LoginFailure::busy())?;
-                Ok(login.with_exchange(|exchange, _| exchange.on_password_verified(right)))
-            }
-            outcome => Ok(outcome),
-        }
-    }
-
-    /// Picks an account's SCRAM keys, or returns fake (decoy) keys if it has none. The fake keys are always computed,
-    /// so that timing does not reveal whether the account exists.
-    fn select_keys(
-        &self,
-        host: &str,
-        wanted: &ScramKeyRequest,
-        credentials: Option<ScramCredentials>,
-    ) -> (ScramKeyLookupResult, StoredScramKeyInfo) {
-        let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
-        let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
-        // An imported account may lack keys for this hash. The login then fails as it would for an unknown account.
-        let there = |hash: &ScramHash| {
-            let keys = credentials.as_ref()?.keys(*hash);
-            (!keys.is_missing()).then(|| (keys.clone(), *hash))
-        };
-        let mut hashes = wanted.hash.iter().chain(match wanted.hash {
-            Some(_) => &[],
-            None => &PLAIN_HASHES[..],
-        });
-        let (keys, hash, known) = match hashes.find_map(there) {
-            Some((keys, hash)) => (keys, hash, true),
-            None => (decoy, usual, false),
-        };
-        let of_account = credentials.map(|credentials| StoredScramKeyInfo {
-            outdated: upgrade::outdated(&credentials, self.inner.iterations),
-            salt: Some(credentials.salt().to_vec()),
-        });
-        (
-            ScramKeyLookupResult {
-                keys,
-                hash,
-                account_exists: known,
-            },
-            of_account.unwrap_or_default(),
-        )
-    }
-
     /// Converts the outcome of a SASL step into the reply for the client. Failures are counted in the metrics.
     fn outcome_to_reply(
         &self,
@@ -406,6 +342,7 @@ impl Authenticator {
             Ok(
                 SaslStepOutcome::FindKeys(_)
                 | SaslStepOutcome::FindTokens(_)
+                | SaslStepOutcome::AskDirectory(_)
                 | SaslStepOutcome::Verify(_),
             ) => LoginFailure::internal(),
             Err(refusal) => refusal,
@@ -416,15 +353,13 @@ impl Authenticator {
 
     fn refuse(&self, login: &mut SaslLogin, refusal: &LoginFailure) -> LoginReply {
         let mechanism = login.mechanism().or(refusal.mechanism);
+        if !std::mem::take(&mut login.claimed_mut().is_failure_noted) {
+            self.note_failure(login, refusal);
+        }
         login.set_exchange(None);
         drop(login.take_tasks());
-        self.count(login, mechanism, refusal.result);
-        self.record_failure(login, mechanism, refusal);
         let failure = refusal.failure;
         let text = refusal.text.clone().or(failure.text.map(str::to_owned));
-        if failure.may_be_a_guess() {
-            self.remember_failure(login.origin().address);
-        }
         // After a failed SASL EXTERNAL, close the stream: a retry would present the same certificate (XEP-0178).
         let certified = mechanism == Some(SaslMechanism::External);
         let close = refusal.close || (certified && refusal.result == LoginResult::AuthFailed);

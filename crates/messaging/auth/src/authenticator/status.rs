@@ -83,19 +83,20 @@ impl Authenticator {
         }
     }
 
-    pub(super) fn record_failure(
-        &self,
-        login: &SaslLogin,
-        mechanism: Option<SaslMechanism>,
-        refusal: &LoginFailure,
-    ) {
+    /// Counts a failure in the metrics, against the client's address, and in the list for operators.
+    pub(crate) fn note_failure(&self, login: &SaslLogin, refusal: &LoginFailure) {
+        let mechanism = login.mechanism().or(refusal.mechanism);
+        self.count(login, mechanism, refusal.result);
+        if refusal.may_be_a_guess {
+            self.remember_failure(login.origin().address);
+        }
         let host = || BareJid::from_prepared(login.host());
         self.inner.failed_logins.record(FailedLogin {
             at: self.inner.clock.unix_millis(),
             account: login.claimed().account.clone().unwrap_or_else(host),
             address: login.origin().address.to_canonical(),
             mechanism,
-            cause: cause(login, refusal),
+            cause: refusal.cause.unwrap_or_else(|| cause(login, refusal)),
         });
     }
 }

@@ -89,6 +89,8 @@ pub(crate) struct LoginWithoutFastToken<'a> {
     pub(crate) sasl2_options: &'a Sasl2Options,
     /// The SASL mechanism for which to issue a FAST token, if the client asked for one that the server offers.
     pub(crate) token: Option<&'a str>,
+    /// The latest expiry of the client's tokens, in Unix seconds.
+    pub(crate) tokens_expire: Option<u64>,
 }
 
 /// Why a FAST login fails although the client presented a matching token.
@@ -279,6 +281,9 @@ impl ClientRegistry {
         }
         tokens::drop_revoked(&mut client, arrival.access.version(Some(id)));
         client.knows_password |= arrival.knows_password;
+        if arrival.token.is_some() {
+            client.tokens_expire = arrival.tokens_expire;
+        }
         update(&mut client, arrival.sasl2_options, now);
         let token = arrival
             .token

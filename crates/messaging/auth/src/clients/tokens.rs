@@ -119,7 +119,10 @@ pub(crate) fn issue(client: &mut StoredClient, issue: &FastTokenParams<'_>, conf
         seed: issue.seed.to_vec(),
         mechanism: issue.mechanism.to_owned(),
         issued: issue.now,
-        expires: issue.now.saturating_add(config.lifetime_seconds),
+        expires: issue
+            .now
+            .saturating_add(config.lifetime_seconds)
+            .min(client.tokens_expire.unwrap_or(u64::MAX)),
         replay_counter: 0,
     });
 }

@@ -46,6 +46,7 @@ pub(crate) struct AccountWorkerAddresses {
     pub(crate) loads: StoreBurstLimit,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
+    pub(crate) provisioner: OnceLock<crate::homes::AccountProvisioner>,
 }
 
 impl AccountWorkerAddresses {

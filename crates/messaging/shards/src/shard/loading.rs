@@ -1,19 +1,26 @@
 //! Handles the result of loading an account from the store.
 
-use rookery_accounts::{AccountInput, AccountInputContext, EffectsAwaitingStoreWrite};
+use rookery_accounts::{
+    AccountInput, AccountInputContext, EffectsAwaitingStoreWrite, SharedAccountContext,
+};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
 use rookery_storage::{AccountAccess, OpenForWritingResult};
 
 use super::WorkerLocalAccounts;
 use super::message::AccountLoaded;
+use super::slot::LoadedAccount;
 use super::slots::AccountSlotIndex;
 
 impl WorkerLocalAccounts {
     /// Handles the result of loading an account from the store. On success, starts to process the
     /// account's queued inputs.
     pub(super) fn loaded(&mut self, loaded: AccountLoaded) {
-        let AccountLoaded { account, state } = loaded;
+        let AccountLoaded {
+            account,
+            state,
+            is_provisioned,
+        } = loaded;
         let Some(place) = self.slots.find(&account) else {
             return;
         };
@@ -21,6 +28,17 @@ impl WorkerLocalAccounts {
             return;
         };
         slot.home.scheduler.end_opening();
+        if matches!(state, Ok((OpenForWritingResult::Missing, _)))
+            && !is_provisioned
+            && needs_provisioning(slot, &self.env)
+        {
+            return self.store.open(
+                slot,
+                self.env.features.clone(),
+                true,
+                &mut self.dispatcher.follow_ups,
+            );
+        }
         let kept = |(opening, debt)| match opening {
             OpenForWritingResult::Found(state, tail) => {
                 let kept = self.env.features.load_account_data(&state.data)?;
@@ -39,6 +57,7 @@ impl WorkerLocalAccounts {
             }
             Ok(Ok((stored, access, debt))) => {
                 slot.home.loaded(stored, debt);
+                slot.home.account.try_refresh_groups(&self.env);
                 slot.home.access_loaded(access, self.now);
                 self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
             }
@@ -129,4 +148,17 @@ impl WorkerLocalAccounts {
             self.sessions.send_states(slot);
         }
     }
+}
+
+/// Whether a stanza waits for a name that has no account, and that the host's directory may know.
+fn needs_provisioning(slot: &LoadedAccount, env: &SharedAccountContext) -> bool {
+    let host = env.hosts.get(slot.home.account.jid().domain());
+    host.is_some_and(|it| it.has_directory)
+        && slot.home.account.is_idle()
+        && !slot.is_leaving()
+        && slot
+            .home
+            .queue
+            .find(AccountInput::creates_account)
+            .is_some()
 }

@@ -86,6 +86,8 @@ pub(crate) struct FindSessionByJid(pub(crate) Jid);
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
     pub(super) state: Result<(OpenForWritingResult, UnackedMessageSummary), StoreError>,
+    /// Whether the host's directory was asked for the account first.
+    pub(super) is_provisioned: bool,
 }
 
 /// The results of finished store jobs.

@@ -21,6 +21,7 @@ mod dispatcher;
 mod effects;
 mod existence;
 mod failure;
+mod groups;
 mod handlers;
 mod loading;
 mod local_homes;
@@ -52,6 +53,7 @@ use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 
 pub(crate) use addresses::AccountWorkerAddresses;
 use deferred_work::DeferredShardWork;
+pub(crate) use groups::SetGroups;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
@@ -74,6 +76,8 @@ pub(crate) struct AccountWorkerActor {
     local: WorkerLocalAccounts,
     /// Whether the retry timer is running. It retries work that waits for another worker thread or node.
     has_timer: bool,
+    /// Continues a change of the shared groups.
+    groups_timer: Option<actix::SpawnHandle>,
     /// Actor messages handled since this actor last yielded its thread.
     handled: usize,
     /// This actor's last contribution to the gauges, which are sums over all worker threads.
@@ -109,6 +113,7 @@ impl AccountWorkerActor {
         Self {
             local: WorkerLocalAccounts::new(parts),
             has_timer: false,
+            groups_timer: None,
             handled: 0,
             measured: WorkerGaugeValues::default(),
         }

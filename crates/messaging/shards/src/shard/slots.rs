@@ -65,6 +65,10 @@ impl LoadedAccountTable {
         self.indices.len()
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LoadedAccount> {
+        self.list.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
     /// The accounts that may have queued messages: those that were recently active, wait for the store, or have no
     /// session.
     pub(super) fn watched(&self) -> impl Iterator<Item = &LoadedAccount> {

@@ -51,11 +51,12 @@ impl StoreJobBatcher {
         }
     }
 
-    /// Starts to load an account from the store.
+    /// Starts to load an account from the store. With `is_provisioned`, first creates it if the directory has the user.
     pub(super) fn open(
         &self,
         slot: &mut LoadedAccount,
         features: InstalledFeatures,
+        is_provisioned: bool,
         todo: &mut DeferredShardWorkQueue,
     ) {
         slot.home.scheduler.begin_opening();
@@ -68,12 +69,29 @@ impl StoreJobBatcher {
         let fence = epoch.map_or(WriteFencingToken::NONE, WriteFencingToken::at);
         let unavailable = |why: &str| Err(StoreError::Unavailable(why.to_owned()));
         let task = async move {
-            let load = open_account(&entities, &asked, fence, features.data_kinds());
-            let state = shards.loads.run(load).await.flatten();
+            let provisioned = match shards.provisioner.get().filter(|_| is_provisioned) {
+                Some(provision) => provision(asked.clone()).await,
+                None => Ok(()),
+            };
+
+            let state = match provisioned {
+                Ok(()) => {
+                    let load = open_account(&entities, &asked, fence, features.data_kinds());
+                    shards.loads.run(load).await.flatten()
+                }
+                Err(error) => Err(error),
+            };
             drop(span);
             let account = asked;
             shards
-                .send_to_shard(index, AccountLoaded { account, state })
+                .send_to_shard(
+                    index,
+                    AccountLoaded {
+                        account,
+                        state,
+                        is_provisioned,
+                    },
+                )
                 .await;
         };
         if !self.tasks.spawn_here("account-load", task) {
@@ -81,6 +99,7 @@ impl StoreJobBatcher {
             todo.push_back(DeferredShardWork::Loaded(Box::new(AccountLoaded {
                 account,
                 state,
+                is_provisioned,
             })));
         }
     }

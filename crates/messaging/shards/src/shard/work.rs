@@ -235,7 +235,10 @@ impl WorkerLocalAccounts {
         let todo = &mut self.dispatcher.follow_ups;
         match slot.home.end(turn, first) {
             AccountSchedulerAction::Write(steps) => self.store.write(place, slot, steps, todo),
-            AccountSchedulerAction::Open => self.store.open(slot, self.env.features.clone(), todo),
+            AccountSchedulerAction::Open => {
+                self.store
+                    .open(slot, self.env.features.clone(), false, todo);
+            }
             AccountSchedulerAction::Idle => self.handle_idle(place),
             AccountSchedulerAction::Wait | AccountSchedulerAction::Leave => {}
         }
@@ -436,7 +439,9 @@ impl WorkerLocalAccounts {
 fn mark_state_change(slot: &mut LoadedAccount, input: &AccountInput, cause: &InputSourceAndPermit) {
     let is_change = match input {
         AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),
-        AccountInput::Connected(..) | AccountInput::Detached { .. } => true,
+        AccountInput::Connected(..)
+        | AccountInput::Detached { .. }
+        | AccountInput::GroupsChanged => true,
         _ => false,
     };
     if is_change {

@@ -19,7 +19,7 @@ pub(super) fn is_dangerous(operation: &str) -> bool {
 /// The page and the field that a value links to, by the table and the column that show it.
 pub(super) fn target(table: &str, column: &str) -> Option<(&'static str, &'static str)> {
     match (table, column) {
-        ("users" | "sessions" | "occupants" | "affiliations", "jid" | "users")
+        ("users" | "members" | "sessions" | "occupants" | "affiliations", "jid" | "users")
         | ("contacts", "contact") => Some(("user", "jid")),
         ("rooms", "rooms" | "room" | "jid") => Some(("room", "jid")),
         ("hosts", "hosts" | "host") => Some(("host", "host")),
@@ -33,6 +33,8 @@ pub(super) fn row_action(operation: &str, table: &str) -> Option<RowAction> {
         ("list_sessions", _) => ("Disconnect", "disconnect", &[("jid", "jid")]),
         ("list_devices", _) => ("Remove", "remove_device", &[("id", "id")]),
         ("list_contacts", _) => ("Remove", "remove_contact", &[("contact", "contact")]),
+        ("list_groups", _) => ("Members", "list_group_members", &[("group", "group")]),
+        ("list_group_members", _) => ("Remove", "remove_group_members", &[("members", "jid")]),
         ("list_invitations", _) => ("Revoke", "revoke_invitation", &[("id", "id")]),
         ("list_reserved_names", _) => ("Release", "release_name", &[("jid", "jid")]),
         ("list_pubsub_nodes", _) => ("Delete", "delete_pubsub_node", &[("node", "node")]),

@@ -306,12 +306,20 @@ impl From<AccountError> for Refusal {
             AccountError::Password(_) | AccountError::Keys(_) => {
                 Self::Form(format!("Choose another password: {error}."))
             }
-            AccountError::InvalidLink | AccountError::NoSuchAccount => Self::InvalidLink,
+            AccountError::InvalidLink
+            | AccountError::NoSuchAccount
+            | AccountError::External
+            | AccountError::NotExternal
+            | AccountError::Replaced
+            | AccountError::Refused(_) => Self::InvalidLink,
             AccountError::HostFull(_) => {
                 tracing::warn!(%error, "an invitation was refused");
                 Self::Form("This server accepts no new accounts at the moment.".to_owned())
             }
-            AccountError::Store(_) | AccountError::Hashing(_) | AccountError::Randomness(_) => {
+            AccountError::Store(_)
+            | AccountError::Directory(_)
+            | AccountError::Hashing(_)
+            | AccountError::Randomness(_) => {
                 tracing::warn!(%error, "an invitation or password-reset link failed");
                 Self::Unavailable
             }

@@ -61,6 +61,7 @@ impl Operation for BanUser {
             ));
         }
         cx.check_sessions_can_end()?;
+        cx.accounts.provision(&account).await?;
         check_may_change_ban(cx, &account).await?;
         let ban = AccountBan {
             since: now,

@@ -34,7 +34,7 @@ pub(super) struct ExportHost {
 /// A page of a host's data. Each part has a `jid`, and one JID may have several consecutive parts.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct HostExport {
-    /// On the first page: the answer of `show_host`, with `reserved_names`, `motd` and `welcome`.
+    /// On the first page: the answer of `show_host`, with `reserved_names`, `groups`, `motd` and `welcome`.
     #[serde(skip_serializing_if = "Option::is_none")]
     host: Option<JsonFields>,
     /// Pages of `export_user`.
@@ -172,6 +172,20 @@ async fn settings(cx: &OperationContext<'_>, host: &str) -> AdminResult<JsonFiel
         .map(|(name, _)| name)
         .collect();
     fields.insert("reserved_names".to_owned(), names);
+    let groups = records.groups().await?.into_iter().map(|(name, group)| {
+        let members = group
+            .members
+            .into_iter()
+            .map(|(jid, name)| json!({ "jid": jid.as_str(), "name": name }));
+        json!({
+            "group": name,
+            "label": group.options.label,
+            "sees": group.options.sees,
+            "everyone": group.options.has_everyone,
+            "members": members.collect::<Value>(),
+        })
+    });
+    fields.insert("groups".to_owned(), groups.collect());
     for (name, kind) in [
         ("motd", HostMessageKind::Motd),
         ("welcome", HostMessageKind::Welcome),

@@ -51,7 +51,7 @@ impl HostChanged {
     }
 }
 
-fn pending_warning(node: u64) -> String {
+pub(super) fn pending_warning(node: u64) -> String {
     format!("node {node} did not answer; it applies the change when it next reads the store")
 }
 
@@ -108,6 +108,8 @@ impl Operation for AddHost {
         check_not_erasing(cx, &host).await?;
         let remains = host_remains::describe(cx, &host).await?;
         let pending = control.add(&host, &self.options, certificate).await?;
+        // The nodes may still hold the groups of an earlier host with this name, or lack those that it has left.
+        cx.accounts.notifier().reload_groups(&host).await;
         cx.accounts
             .hooks()
             .report(HookEvent::HostAdded(host.clone()));

@@ -5,10 +5,12 @@ mod bans;
 mod blocking;
 mod cluster;
 mod devices;
+mod directory;
 mod export;
 mod export_services;
 mod failed_logins;
 mod files;
+mod groups;
 mod host_details;
 mod host_erasure;
 mod host_export;
@@ -67,6 +69,8 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<devices::LogOut>(),
     AnyOperation::of::<devices::ListDevices>(),
     AnyOperation::of::<devices::RemoveDevice>(),
+    AnyOperation::of::<directory::CheckLogin>(),
+    AnyOperation::of::<directory::LinkUser>(),
     AnyOperation::of::<export::ExportUser>(),
     AnyOperation::of::<unused_users::RemoveUnusedUsers>(),
     AnyOperation::of::<reserved_names::ListReservedNames>(),
@@ -84,6 +88,12 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<roster::ListContacts>(),
     AnyOperation::of::<roster::SetContact>(),
     AnyOperation::of::<roster::RemoveContact>(),
+    AnyOperation::of::<groups::ListGroups>(),
+    AnyOperation::of::<groups::SetGroup>(),
+    AnyOperation::of::<groups::ListGroupMembers>(),
+    AnyOperation::of::<groups::AddGroupMembers>(),
+    AnyOperation::of::<groups::RemoveGroupMembers>(),
+    AnyOperation::of::<groups::DeleteGroup>(),
     AnyOperation::of::<blocking::ListBlocked>(),
     AnyOperation::of::<blocking::Block>(),
     AnyOperation::of::<blocking::Unblock>(),

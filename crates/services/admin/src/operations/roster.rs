@@ -113,6 +113,7 @@ impl Operation for SetContact {
         let (account, contact) = (&self.jid.0, &self.contact.0);
         if self.mutual {
             cx.check_host(contact.as_str())?;
+            cx.accounts.provision(contact).await?;
             if contact == account || cx.data.store.credentials(contact).await?.is_none() {
                 return Err(AdminError::invalid(
                     "contact",

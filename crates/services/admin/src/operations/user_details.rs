@@ -129,6 +129,15 @@ pub(super) struct ShowUser {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct UserDetails {
     jid: String,
+    /// What checks the account's logins: `store`, or `directory` and its name.
+    #[serde(default)]
+    source: String,
+    /// The directory's last answer about the user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    directory: Option<DirectoryEntry>,
+    /// The shared groups that list the account.
+    #[serde(default)]
+    groups: Vec<String>,
     /// Null if the account was imported, or created by an earlier version.
     created: Option<Timestamp>,
     /// Accurate to an hour.
@@ -169,6 +178,14 @@ struct UserClient {
     has_token: bool,
 }
 
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct DirectoryEntry {
+    id: String,
+    name: String,
+    email: String,
+    disabled: bool,
+}
+
 impl Operation for ShowUser {
     type Answer = UserDetails;
     const SPEC: OperationSpec = OperationSpec::read("show_user", "user", VIEWERS)
@@ -183,6 +200,14 @@ impl Operation for ShowUser {
         let status = cx.accounts.status(account).await?;
         Ok(UserDetails {
             jid: account.to_string(),
+            source: super::directory::source(cx, account),
+            directory: status.link.map(|it| DirectoryEntry {
+                id: it.id,
+                name: it.name,
+                email: it.email,
+                disabled: it.is_disabled,
+            }),
+            groups: cx.accounts.groups_of(account).await?,
             created: status.created.map(Timestamp::rounded),
             last_login: status.last_login.map(Timestamp::rounded),
             last_logout: (cx.last_logout)(&stored.data)?.map(Timestamp::rounded),

@@ -32,6 +32,12 @@ pub(super) const AUTHENTICATION: FeatureSpec = FeatureSpec {
             "tls-server-end-point only.",
         ),
         rfc(
+            "RFC 7628",
+            "SASL Mechanisms for OAuth",
+            SupportStatus::Partial,
+            "OAUTHBEARER only, for hosts whose directory takes tokens. `host` and `port` are not compared.",
+        ),
+        rfc(
             "RFC 7677",
             "SCRAM-SHA-256 and SCRAM-SHA-256-PLUS",
             SupportStatus::Complete,
@@ -50,6 +56,13 @@ pub(super) const AUTHENTICATION: FeatureSpec = FeatureSpec {
         ),
         complete("XEP-0440", "SASL Channel-Binding Type Capability", "1.0.0"),
         complete("XEP-0474", "SASL SCRAM Downgrade Protection", "0.5.0"),
+        SupportedStandard {
+            document: "XEP-0493",
+            title: "OAuth Client Login",
+            version: "0.1.1",
+            status: SupportStatus::Partial,
+            note: "With an external OpenID provider. An accepted token gives full access: there are no restricted scopes.",
+        },
     ],
     ..FeatureSpec::EMPTY
 };

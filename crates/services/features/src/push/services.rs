@@ -61,12 +61,7 @@ impl PushServiceAddress {
 
     /// Builds the write that enables the service.
     pub(super) fn enable(&self, device: &PushDevice) -> AccountRecordWrite {
-        AccountRecordWrite::Put {
-            kind: KIND,
-            name: self.name(),
-            value: device.to_record(),
-            terms: Vec::new(),
-        }
+        PushRegistration::write(self.name(), device.to_record())
     }
 
     /// Builds the write that disables the service.

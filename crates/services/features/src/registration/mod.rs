@@ -272,7 +272,9 @@ impl AccountManagementIqHandler {
 
     /// Removes the account (§3.2). Sends the result, then notifies the contacts and ends all sessions.
     fn remove(&self, account: &BareJid) -> IqAnswer {
-        if !self.settings.get().registration.remove_account {
+        if !self.settings.get().registration.remove_account
+            || self.accounts.directory_name(account).is_some()
+        {
             return self.refuse(RegistrationAction::Remove, Condition::NotAllowed);
         }
         let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
@@ -326,20 +328,29 @@ impl AccountManagementIqHandler {
 fn stanza_error(error: &AccountError) -> StanzaError {
     let condition = match error {
         AccountError::Exists | AccountError::Reserved => Condition::Conflict,
-        AccountError::InvalidLink => Condition::NotAllowed,
+        AccountError::InvalidLink
+        | AccountError::External
+        | AccountError::NotExternal
+        | AccountError::Replaced
+        | AccountError::Refused(_) => Condition::NotAllowed,
         AccountError::NoSuchAccount => Condition::RegistrationRequired,
         AccountError::Address(_)
         | AccountError::NoLocalpart
         | AccountError::UnknownHost(_)
         | AccountError::Password(_)
         | AccountError::Keys(_) => Condition::NotAcceptable,
-        AccountError::HostFull(_) | AccountError::Hashing(_) => Condition::ResourceConstraint,
+        AccountError::HostFull(_) | AccountError::Hashing(_) | AccountError::Directory(_) => {
+            Condition::ResourceConstraint
+        }
         AccountError::Store(error) => return to_stanza_error(error),
         AccountError::Randomness(_) => Condition::InternalServerError,
     };
     let told = StanzaError::new(condition);
     match error {
         AccountError::Address(_) | AccountError::Password(_) => told.with_text(error.to_string()),
+        AccountError::External => {
+            told.with_text("your provider manages this account and its password elsewhere")
+        }
         AccountError::HostFull(_) => {
             told.with_text("this server accepts no new accounts at the moment")
         }

@@ -39,6 +39,8 @@ struct StoredClientProto {
     fresh: Option<FastTokenProto>,
     #[prost(fixed64, optional, tag = "9")]
     credential_version: Option<u64>,
+    #[prost(uint64, optional, tag = "10")]
+    tokens_expire: Option<u64>,
 }
 
 // === impl StoredClient ===
@@ -51,6 +53,7 @@ impl VersionedRecord for StoredClient {
         let message = StoredClientProto {
             salt: self.salt.clone(),
             credential_version: self.credential_version,
+            tokens_expire: self.tokens_expire,
             first_seen: self.first_seen,
             last_seen: self.last_seen,
             software: self.software.clone(),
@@ -67,6 +70,7 @@ impl VersionedRecord for StoredClient {
         Ok(Self {
             salt: message.salt,
             credential_version: message.credential_version,
+            tokens_expire: message.tokens_expire,
             first_seen: message.first_seen,
             last_seen: message.last_seen,
             software: message.software,

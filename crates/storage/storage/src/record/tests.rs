@@ -43,6 +43,7 @@ fn item() -> RosterItem {
 
 fn client() -> StoredClient {
     StoredClient {
+        tokens_expire: None,
         credential_version: None,
         salt: vec![1; 2],
         first_seen: 300,

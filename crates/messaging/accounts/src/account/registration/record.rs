@@ -73,6 +73,8 @@ pub(super) struct AccountSessionRecord {
     /// Whether the server has opened the session itself, so that it needs no credential version.
     #[prost(bool, tag = "23")]
     pub(super) is_internal: bool,
+    #[prost(fixed64, tag = "24")]
+    pub(super) groups_version: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -246,6 +248,7 @@ mod tests {
 
     fn session() -> AccountSessionRecord {
         AccountSessionRecord {
+            groups_version: 0,
             jid: "a@b/c".to_owned(),
             id: 2,
             client: Some(vec![3; 16]),

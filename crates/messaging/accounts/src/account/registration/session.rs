@@ -35,6 +35,7 @@ pub(super) fn write(
         id: 0,
         client: session.client.map(|client| client.bytes().to_vec()),
         interested: session.interested,
+        groups_version: session.groups_version,
         presence: session.presence.as_ref().map(|presence| PresenceRecord {
             xml: durable::write(&presence.stanza),
             priority: presence.priority.into(),
@@ -74,6 +75,7 @@ pub(super) fn read(
     let mut session = AccountSession::new(key);
     session.client = client(message.client)?;
     session.interested = message.interested;
+    session.groups_version = message.groups_version;
     session.highest_priority = priority(message.highest)?;
     let shared = message.shared.iter().map(|jid| address(jid));
     session.directed_recipients = shared.collect::<Result<_, _>>()?;

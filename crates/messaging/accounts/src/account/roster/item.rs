@@ -109,9 +109,17 @@ pub(in crate::account) fn removal(jid: &BareJid) -> Element {
         .with_attribute("subscription", "remove")
 }
 
+/// The `<item/>` of a roster push for a contact, or for its removal.
+pub(super) fn to_push(jid: &BareJid, item: Option<&RosterItem>) -> Element {
+    item.map_or_else(|| removal(jid), to_element)
+}
+
 /// The `<query/>` that carries items, with the roster's version (§2.6.3).
-pub(in crate::account) fn query(version: u64, items: impl IntoIterator<Item = Element>) -> Element {
-    let query = Element::new("query", ns::ROSTER).with_attribute("ver", version.to_string());
+pub(in crate::account) fn query(
+    version: String,
+    items: impl IntoIterator<Item = Element>,
+) -> Element {
+    let query = Element::new("query", ns::ROSTER).with_attribute("ver", version);
     items.into_iter().fold(query, Element::with_child)
 }
 

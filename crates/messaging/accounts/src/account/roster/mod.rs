@@ -4,6 +4,8 @@
 //! runs ahead of the store.
 
 mod contacts;
+mod group_changes;
+mod group_contacts;
 pub(super) mod item;
 mod request;
 mod version;
@@ -13,6 +15,7 @@ use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Su
 
 use super::{Account, AccountInputContext, durable};
 use contacts::{CompactRosterEntries, ContactView};
+use group_contacts::SharedRoster;
 pub(super) use item::removal;
 
 /// How many removed contacts are remembered for clients that have an older roster version (RFC 6121 §2.6).
@@ -26,6 +29,9 @@ pub(super) struct AccountRoster {
     contacts: CompactRosterEntries,
     /// Recently removed contacts, in the order of the roster versions that removed them.
     tombstones: Vec<RosterTombstone>,
+    pub(super) shared: SharedRoster,
+    /// The contacts that a change of the shared groups has yet to push.
+    unpushed: Vec<BareJid>,
 }
 
 /// A change since a given roster version (§2.6.3).
@@ -39,20 +45,22 @@ enum RosterChange<'a> {
 impl rookery_extension::RosterView for AccountRoster {
     fn has_contact(&self, jid: &Jid) -> bool {
         self.contact(jid).is_some_and(ContactView::is_listed)
+            || self.shared.has_contact(jid.bare_str())
     }
 
     fn subscription(&self, jid: &Jid) -> Subscription {
-        self.contact(jid)
-            .map_or(Subscription::None, ContactView::subscription)
+        self.shared
+            .subscription(jid.bare_str(), self.stored_subscription(jid))
     }
 
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool {
         let is_in =
             |contact: ContactView<'_>| contact.groups().any(|of_contact| of_contact == group);
-        match jid {
-            Some(jid) => self.contact(jid).is_some_and(is_in),
-            None => self.all_listed().any(is_in),
-        }
+        self.shared.is_in_group(jid, group)
+            || match jid {
+                Some(jid) => self.contact(jid).is_some_and(is_in),
+                None => self.all_listed().any(is_in),
+            }
     }
 
     fn subscribers(&self) -> Vec<Jid> {
@@ -60,11 +68,37 @@ impl rookery_extension::RosterView for AccountRoster {
     }
 
     fn subscriptions(&self) -> Vec<Jid> {
-        self.subscriptions().collect()
+        let mut all: Vec<_> = self.subscriptions().collect();
+        if let Some(members) = self.shared.few_contacts() {
+            all.extend(members);
+            all.sort();
+            all.dedup();
+        }
+        all
     }
 }
 
 impl AccountRoster {
+    /// Replaces the stored part of the roster.
+    pub(super) fn load(&mut self, stored: rookery_storage::Roster) {
+        (self.version, self.floor) = (stored.version, stored.floor);
+        (self.contacts, self.tombstones) = (stored.items.into(), stored.tombstones);
+    }
+
+    /// The items that clients see, including those of shared groups.
+    fn merged_items(&self) -> impl Iterator<Item = RosterItem> {
+        let stored = self
+            .all_listed()
+            .map(ContactView::to_item)
+            .filter_map(|it| self.shared.merge(&it.jid.clone(), Some(it)));
+        let members = self.shared.members().into_iter().filter(|it| {
+            !self
+                .contact(it.as_jid())
+                .is_some_and(ContactView::is_listed)
+        });
+        stored.chain(members.filter_map(|it| self.shared.merge(it, None)))
+    }
+
     pub(super) fn get(&self, contact: &BareJid) -> Option<RosterItem> {
         self.contacts
             .get(contact.as_str())
@@ -98,8 +132,12 @@ impl AccountRoster {
 
     /// Whether `jid` may see the account's presence.
     pub(super) fn is_subscriber(&self, jid: &Jid) -> bool {
+        has_from(self.stored_subscription(jid)) || self.shared.is_subscriber(jid.bare_str())
+    }
+
+    fn stored_subscription(&self, jid: &Jid) -> Subscription {
         self.contact(jid)
-            .is_some_and(|contact| has_from(contact.subscription()))
+            .map_or(Subscription::None, ContactView::subscription)
     }
 
     /// Whether `jid` has asked for the account's presence and waits for an answer.
@@ -122,14 +160,24 @@ impl AccountRoster {
         others.flat_map(ContactView::labels).map(str::len).sum()
     }
 
-    /// The contacts that receive the account's presence.
+    /// The contacts that receive the account's presence, without the offline members of shared groups.
     pub(super) fn subscribers(&self) -> impl Iterator<Item = Jid> {
+        let shared = self
+            .shared
+            .online_subscribers()
+            .filter(|it| !has_from(self.stored_subscription(it)));
         self.matching_contacts(|contact| has_from(contact.subscription()))
+            .chain(shared)
     }
 
-    /// The contacts whose presence the account receives.
+    /// The contacts whose presence the account receives, without the offline members of shared groups.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = Jid> {
+        let shared = self
+            .shared
+            .online_contacts()
+            .filter(|it| !has_to(self.stored_subscription(it)));
         self.matching_contacts(|contact| has_to(contact.subscription()))
+            .chain(shared)
     }
 
     /// The contacts that have not answered the account's subscription request.
@@ -248,7 +296,7 @@ impl AccountRoster {
     /// The roster changes since the version that a client has, in order (RFC 6121 §2.6.3). `None` if they are unknown,
     /// or if sending the whole roster takes no more items.
     fn changes_since(&self, version: &str) -> Option<Vec<RosterChange<'_>>> {
-        let version: u64 = version.parse().ok()?;
+        let version = version::parse(version, self.shared.version())?;
         if version == self.version() {
             return Some(Vec::new());
         }
@@ -285,17 +333,6 @@ impl Account {
     /// The version that the roster gets with its next change.
     pub(super) fn next_version(&self, cx: &AccountInputContext<'_>) -> u64 {
         version::next(self.roster.version, cx.now, self.ingress.home())
-    }
-}
-
-impl From<rookery_storage::Roster> for AccountRoster {
-    fn from(stored: rookery_storage::Roster) -> Self {
-        Self {
-            version: stored.version,
-            floor: stored.floor,
-            contacts: stored.items.into(),
-            tombstones: stored.tombstones,
-        }
     }
 }
 

@@ -6,7 +6,7 @@ use rookery_storage::{RosterItem, RosterUpdate, Subscription};
 use rookery_xml::Element;
 
 use super::item::{self, RosterSet, RosterSetItem};
-use super::{RosterChange, blank, has_from, has_to};
+use super::{RosterChange, blank, has_from, has_to, version};
 use crate::account::effect::{
     AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
@@ -48,30 +48,32 @@ impl Account {
         if query.child("item", ns::ROSTER).is_some() {
             return out.bounce(request, Condition::BadRequest);
         }
+        let groups = self.roster.shared.version();
         if let Some(session) = request
             .from
             .as_ref()
             .and_then(|from| self.sessions.at_mut(from))
         {
             session.interested = true;
+            session.groups_version = groups;
         }
         let changes = query
             .attribute("ver")
             .and_then(|version| self.roster.changes_since(version));
         let Some(changes) = changes else {
-            let items = self.roster.all_listed();
-            let items = items.map(|contact| item::to_element(&contact.to_item()));
-            let whole = item::query(self.roster.version(), items);
+            let items = self.roster.merged_items().map(|it| item::to_element(&it));
+            let whole = item::query(version::format(self.roster.version(), groups), items);
             return self.respond(&request, Some(whole), out);
         };
         let interim: Vec<Element> = changes
             .iter()
             .map(|change| {
-                let element = match change {
-                    RosterChange::Put(contact) => item::to_element(&contact.to_item()),
-                    RosterChange::Removed(tombstone) => item::removal(&tombstone.jid),
+                let (jid, stored) = match change {
+                    RosterChange::Put(contact) => (contact.to_bare_jid(), Some(contact.to_item())),
+                    RosterChange::Removed(tombstone) => (tombstone.jid.clone(), None),
                 };
-                item::query(change.version(), [element])
+                let element = item::to_push(&jid, self.roster.shared.merge(&jid, stored).as_ref());
+                item::query(version::format(change.version(), groups), [element])
             })
             .collect();
         self.respond(&request, None, out);
@@ -127,7 +129,7 @@ impl Account {
             .roster
             .put(&self.jid, item.clone(), Some(self.next_version(cx)));
         let mut then = AccountEffects::default();
-        self.push(item::to_element(&item), &update, &mut then);
+        self.push_item(&item, &update, &mut then);
         self.respond(&request, None, &mut then);
         let mut write =
             StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
@@ -145,11 +147,16 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let Some(item) = self.roster.listed(jid) else {
+            if self.roster.shared.has_contact(jid.as_str()) {
+                // As on ejabberd, the request succeeds and the contact comes back.
+                self.respond(&request, None, step.next_effects());
+                return self.push(jid, None, self.roster.version(), step.next_effects());
+            }
             return step.next_effects().bounce(request, Condition::ItemNotFound); // §2.5.3
         };
         let update = self.roster.remove(&self.jid, jid, self.next_version(cx));
         let mut then = AccountEffects::default();
-        self.push(item::removal(jid), &update, &mut then);
+        self.push(jid, None, update.version, &mut then);
         self.respond(&request, None, &mut then);
         if let StanzaDestination::Account | StanzaDestination::Component =
             destination_of(jid.as_jid(), &cx.env.hosts)
@@ -189,21 +196,46 @@ impl Account {
         update: &RosterUpdate,
         out: &mut AccountEffects,
     ) {
-        self.push(item::to_element(item), update, out);
+        self.push(&item.jid, Some(item.clone()), update.version, out);
     }
 
-    fn push(&mut self, item: Element, update: &RosterUpdate, out: &mut AccountEffects) {
+    fn push(
+        &mut self,
+        jid: &BareJid,
+        stored: Option<RosterItem>,
+        version: u64,
+        out: &mut AccountEffects,
+    ) {
+        let item = item::to_push(jid, self.roster.shared.merge(jid, stored).as_ref());
+        self.push_element(&item, version, true, out);
+    }
+
+    pub(super) fn push_element(
+        &mut self,
+        item: &Element,
+        version: u64,
+        includes_detached: bool,
+        out: &mut AccountEffects,
+    ) {
         if !self.sessions.iter_mut().any(|session| session.interested) {
             return;
         }
-        let query = item::query(update.version, [item]);
-        let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(query));
+        let push = self.push_id(Stanza::iq(IqType::Set, ""));
         for session in self
             .sessions
             .iter_mut()
-            .filter(|session| session.interested)
+            .filter(|it| it.interested && (includes_detached || !it.detached))
         {
-            session.deliver(push.clone().with_to(session.key.jid.clone()), out);
+            let query = item::query(
+                version::format(version, session.groups_version),
+                [item.clone()],
+            );
+            session.deliver(
+                push.clone()
+                    .with_payload(query)
+                    .with_to(session.key.jid.clone()),
+                out,
+            );
         }
     }
 

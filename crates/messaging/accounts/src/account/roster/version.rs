@@ -31,6 +31,21 @@ pub(super) fn is_unique(version: u64) -> bool {
     version & UNIQUE_BIT != 0
 }
 
+/// Writes the version for clients: that of the stored roster, and that of the shared groups unless it is 0.
+pub(super) fn format(stored: u64, groups: u64) -> String {
+    if groups == 0 {
+        stored.to_string()
+    } else {
+        format!("{stored}-{groups}")
+    }
+}
+
+/// Reads the stored roster's version from a client's version, if that was written for these `groups`.
+pub(super) fn parse(version: &str, groups: u64) -> Option<u64> {
+    let (stored, known) = version.split_once('-').unwrap_or((version, "0"));
+    stored.parse().ok().filter(|_| known.parse() == Ok(groups))
+}
+
 /// Derives a version from a hash of the contacts, for a roster that has no unique version yet.
 pub(super) fn of_contacts(contacts: &CompactRosterEntries) -> u64 {
     let mut hasher = DefaultHasher::new();

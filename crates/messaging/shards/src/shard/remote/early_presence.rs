@@ -51,7 +51,7 @@ impl WorkerLocalAccounts {
         match effect {
             AccountEffect::Probe { to, .. } => sent.probed.clone_from(to),
             AccountEffect::FanOut { to, .. } if departure.is_none() => {
-                sent.subscribers.clone_from(to)
+                sent.subscribers.clone_from(to);
             }
             _ => {}
         }

@@ -82,6 +82,7 @@ impl AccountToNodeRouter<'_> {
             | AccountInput::Recall
             | AccountInput::Expired(_)
             | AccountInput::RepeatPresence(_)
+            | AccountInput::GroupsChanged
             | AccountInput::SessionsLost(_) => return,
         };
         let message = PeerMessage::FromSession(session, from_session);

@@ -58,7 +58,8 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
             message(cx, host, false).await,
             message(cx, host, true).await,
         );
-        html! { div.columns { (motd) (welcome) } }
+        let groups = groups(cx, host).await;
+        html! { div.columns { (motd) (welcome) } (groups) }
     };
     let (tiles, jobs, messages) = tokio::join!(tiles(cx, &details), jobs::running(cx), served);
     let dangerous = [
@@ -196,4 +197,21 @@ fn integration(cx: &ConsoleContext<'_>, details: &JsonFields, values: Values<'_>
         &html! {},
         &content,
     )
+}
+
+async fn groups(cx: &ConsoleContext<'_>, host: &str) -> Markup {
+    let values = &[("host", host)];
+    let content = match cx
+        .read("list_groups", &[("host", host), ("limit", "10")])
+        .await
+    {
+        Ok(found) => answers::table(cx, "list_groups", "groups", found.rows("groups")),
+        Err(error) => answers::error(&error),
+    };
+    let actions = html! {
+        (cx.button("All groups", "list_groups", values))
+        (cx.button("Add group", "set_group", values))
+        (cx.button("Add members", "add_group_members", values))
+    };
+    card("Shared groups", &actions, &content)
 }

@@ -26,7 +26,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "trace",
         ],
     ),
-    ("Users' data", &["contact", "block", "vcard", "xml", "file"]),
+    (
+        "Users' data",
+        &["contact", "group", "block", "vcard", "xml", "file"],
+    ),
     (
         "Rooms and pubsub",
         &[

@@ -90,6 +90,7 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
     let (sessions, ban) = (sessions?, user.field("ban"));
     let state = match sessions.rows("sessions") {
         _ if !ban.is_null() => "banned",
+        _ if user.field("directory").field("disabled") == true => "disabled",
         [] if sessions.contains_key("missing_nodes") => "unknown",
         [] => "offline",
         all if all.iter().any(|it| it.field("connected") == true) => "online",
@@ -110,7 +111,10 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
     };
     Ok(View {
         badges: answers::state_badge(state),
-        actions: cx.buttons(&["create_reset_link", "set_password"], &[]),
+        actions: match user.text("source") {
+            "store" => cx.buttons(&["create_reset_link", "set_password"], &[]),
+            _ => cx.buttons(&["check_login"], &[]),
+        },
         ..View::new(user.text("jid"), content)
     })
 }
@@ -135,7 +139,7 @@ fn account(cx: &ConsoleContext<'_>, user: &JsonFields) -> Markup {
     card(
         "Account",
         &actions,
-        &html! { dl { (answers::facts(cx, user, &["created", "last_login", "last_logout", "contacts"])) } },
+        &html! { dl { (answers::facts(cx, user, &["source", "created", "last_login", "last_logout", "contacts", "groups"])) } },
     )
 }
 

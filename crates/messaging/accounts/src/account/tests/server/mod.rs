@@ -140,6 +140,7 @@ impl TestServer {
             .unwrap();
         Self {
             rules: SharedAccountContext {
+                groups: crate::SharedGroups::new(),
                 privileged_iq_key: crate::PrivilegedIqKey::default(),
                 hooks: rookery_delivery::Hooks::default(),
                 config: ReloadableSettings::new(config),

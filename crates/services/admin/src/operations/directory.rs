@@ -1,0 +1,197 @@
+//! Explains logins, and links accounts to the users of a directory.
+
+use rookery_auth::directory::{Credential, Directory, Purpose, Refusal, RevocationCause, Steps};
+use rookery_auth::{AccountError, AccountStatus};
+use rookery_stanza::BareJid;
+
+use super::prelude::*;
+use crate::values::Secret;
+
+/// Show each step of a user's lookup or login, and why it fails.
+///
+/// Changes nothing here, but a directory may count a wrong password. The steps name the provider's servers.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CheckLogin {
+    /// The user's JID.
+    jid: BareAddress,
+    /// A password or token to try. On the command line, `-` reads it from the terminal or standard input.
+    password: Option<Secret>,
+}
+
+/// The steps of a lookup or login.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct LoginCheck {
+    steps: Vec<LoginStep>,
+    /// Why the user cannot log in; absent if nothing was found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    obstacle: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct LoginStep {
+    step: String,
+    result: String,
+}
+
+impl Operation for CheckLogin {
+    type Answer = LoginCheck;
+    // As a change, it takes only POST, which keeps the password out of URLs.
+    const SPEC: OperationSpec =
+        OperationSpec::write("check_login", "login_check", ADMINS).command("auth", "check");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<LoginCheck> {
+        let (account, steps) = (
+            cx.accounts.parse_account_jid(self.jid.0.as_str())?,
+            Steps::recording(),
+        );
+        let status = cx.accounts.status(&account).await?;
+        let is_suspended = cx.host_control()?.policy(account.domain()).is_suspended;
+        let obstacle = match check(cx, &account, &status, self.password, &steps).await {
+            Err(AccountError::Store(error)) => return Err(error.into()),
+            Err(AccountError::Directory(error)) => {
+                Some(format!("the directory is unavailable: {error}"))
+            }
+            Err(error) => Some(error.to_string()),
+            Ok(()) if status.ban.is_some() => Some("the account is banned".to_owned()),
+            Ok(()) => is_suspended.then(|| "the host is suspended".to_owned()),
+        };
+        let groups = cx.accounts.groups_of(&account).await?;
+        if !groups.is_empty() {
+            steps.add("shared groups", groups.join(", "));
+        }
+        let steps = steps.to_vec().into_iter().map(|(step, result)| LoginStep {
+            step: step.to_owned(),
+            result,
+        });
+        Ok(LoginCheck {
+            steps: steps.collect(),
+            obstacle,
+        })
+    }
+}
+
+async fn check(
+    cx: &OperationContext<'_>,
+    account: &BareJid,
+    status: &AccountStatus,
+    password: Option<Secret>,
+    steps: &Steps,
+) -> Result<(), AccountError> {
+    let exists = cx.data.store.credentials(account).await?.is_some();
+    steps.add("source", source(cx, account));
+    if let Some(directory) = cx.accounts.directory(account)? {
+        ask(&*directory, account, status, password, steps).await?;
+        if !exists
+            && cx
+                .accounts
+                .host_records(account.domain())
+                .reservation(account)
+                .await?
+                .is_some()
+        {
+            return Err(AccountError::Reserved);
+        }
+    } else if !exists {
+        return Err(AccountError::NoSuchAccount);
+    } else if let Some(Secret(password)) = password {
+        if !cx.accounts.has_password(account, &password).await? {
+            return Err(Refusal::WrongPassword.into());
+        }
+        steps.add("password", "correct");
+    }
+    steps.add(
+        "account",
+        if exists {
+            "exists"
+        } else {
+            "will be created at the first login"
+        },
+    );
+    Ok(())
+}
+
+async fn ask(
+    directory: &dyn Directory,
+    account: &BareJid,
+    status: &AccountStatus,
+    password: Option<Secret>,
+    steps: &Steps,
+) -> Result<(), AccountError> {
+    let verdict = match password {
+        Some(Secret(secret)) => Some(
+            directory
+                .authenticate(
+                    Credential {
+                        host: account.domain().to_owned(),
+                        account: Some(account.clone()),
+                        secret: secret.into(),
+                        is_token: false,
+                    },
+                    steps,
+                )
+                .await?,
+        ),
+        None => directory.look_up(account, Purpose::Login, steps).await?,
+    };
+    let Some(user) = verdict.transpose()? else {
+        steps.add(
+            "lookup",
+            "this directory cannot be asked about users; give a token or password to try",
+        );
+        return Ok(());
+    };
+    for (step, value) in [
+        ("id", &user.id),
+        ("name", &user.name),
+        ("e-mail", &user.email),
+    ] {
+        if !value.is_empty() {
+            steps.add(step, value);
+        }
+    }
+    if status.is_token_revoked(&user) {
+        steps.add(
+            "account",
+            "an operator has logged it out since the token was issued",
+        );
+        return Err(Refusal::ExpiredToken.into());
+    }
+    match status.revocation_cause(directory.name(), Ok(&user)) {
+        Some(RevocationCause::Replaced) => Err(AccountError::Replaced),
+        _ => Ok(()),
+    }
+}
+
+/// What checks an account's logins.
+pub(super) fn source(cx: &OperationContext<'_>, account: &BareJid) -> String {
+    cx.accounts
+        .directory_name(account)
+        .map_or("store".to_owned(), |name| format!("directory {name}"))
+}
+
+/// Create the account of a directory's user before the first login.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LinkUser {
+    /// The user's JID.
+    jid: BareAddress,
+    /// Give an existing account, with all its data, to the user who has its name now. Logs the account out.
+    #[serde(default)]
+    replace: bool,
+}
+
+impl Operation for LinkUser {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("link_user", "done", ADMINS)
+        .host_field("jid")
+        .command("auth", "link")
+        .message("{jid} linked");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.check_sessions_can_end()?;
+        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        cx.accounts.link(&account, self.replace).await?;
+        Ok(Done {})
+    }
+}

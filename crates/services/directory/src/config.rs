@@ -1,0 +1,241 @@
+//! `[[directory]]`: the settings of a directory.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use reqwest::Url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::jwt::JwtConfig;
+use crate::ldap::LdapConfig;
+
+/// `[[directory]]`: a system of the provider that has users and checks their logins. A host chooses one with
+/// `auth.directory`. Fill in `jwt`, or one of `ldap`, `http`, `program` and `keycloak`, or `jwt` and one of those. Changed
+/// files are read again within ten seconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
+pub struct DirectoryConfig {
+    /// The name by which hosts choose it. Under a new name, each account passes to the user who has its name then.
+    pub name: String,
+    /// A PEM file with the CAs, or the servers' own certificates, to trust instead of the system's CAs.
+    pub ca: Option<PathBuf>,
+    /// How long a server or program may take for one answer, in seconds.
+    pub timeout_seconds: u64,
+    /// Maximum concurrent requests of one node for logins. Periodic checks get half as many more, and unknown recipients
+    /// and groups a quarter each.
+    pub concurrent_requests: usize,
+    /// Maximum requests per second from one node. Further logins wait for up to ten seconds.
+    pub requests_per_second: u32,
+    /// Within this many seconds, a user who was disabled or removed is logged out, and changes of groups arrive.
+    pub recheck_seconds: u64,
+    /// A periodic check logs nobody out for a cause that applies to more than ten accounts and more than this share of the
+    /// checked ones. 100 turns that protection off.
+    pub max_revoked_percent: u8,
+    /// Whether users may log in with passwords. Turn it off to take only tokens, and still look users up.
+    pub passwords: bool,
+    /// Whether to ask if a user exists. Turn it off for a program or service that cannot answer that; nobody is then
+    /// logged out, and FAST tokens last `recheck_seconds`.
+    pub lookups: bool,
+    /// Tokens.
+    pub jwt: JwtConfig,
+    /// LDAP and Active Directory.
+    pub ldap: LdapConfig,
+    /// An HTTP service.
+    pub http: HttpServiceConfig,
+    /// An `extauth` program.
+    pub program: ProgramConfig,
+    /// Keycloak's list of users.
+    pub keycloak: KeycloakConfig,
+}
+
+/// `[directory.http]`: a service that answers `check_password` and `user_exists` as for MongooseIM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct HttpServiceConfig {
+    /// The URL below which the two methods are.
+    pub url: Option<String>,
+    /// A file with `USER:PASSWORD` for Basic authentication.
+    pub basic_auth_file: Option<PathBuf>,
+    /// Whether the statuses 401, 403 and 404 mean `false`. Otherwise every status but 200 is an outage.
+    pub refuses_by_status: bool,
+}
+
+/// `[directory.program]`: a program that speaks ejabberd's `extauth` protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ProgramConfig {
+    /// The program and its arguments. No shell reads them.
+    pub command: Vec<String>,
+}
+
+/// `[directory.keycloak]`: looks users up in Keycloak's administration API, as the client `jwt.client_id`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct KeycloakConfig {
+    /// The realm's URL in that API, such as `https://id.example.org/admin/realms/staff`.
+    pub url: Option<String>,
+}
+
+/// A setting of a directory, or a file that it names, cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("directory.{key} {problem}")]
+pub struct DirectoryConfigError {
+    /// The key within `[[directory]]`.
+    pub key: &'static str,
+    /// What is wrong with it.
+    pub problem: String,
+}
+
+impl Default for DirectoryConfig {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            ca: None,
+            timeout_seconds: 5,
+            concurrent_requests: 16,
+            requests_per_second: 2000,
+            recheck_seconds: 300,
+            max_revoked_percent: 20,
+            passwords: true,
+            lookups: true,
+            jwt: JwtConfig::default(),
+            ldap: LdapConfig::default(),
+            http: HttpServiceConfig::default(),
+            program: ProgramConfig::default(),
+            keycloak: KeycloakConfig::default(),
+        }
+    }
+}
+
+impl DirectoryConfig {
+    /// Checks the settings, but not the files that they name.
+    pub fn validate(&self) -> Result<(), DirectoryConfigError> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        require(
+            !self.name.is_empty() && self.name.chars().all(is_plain),
+            "name",
+            "must consist of letters, digits and - _ .",
+        )?;
+        require(
+            (1..=60).contains(&self.timeout_seconds),
+            "timeout_seconds",
+            "must be from 1 to 60",
+        )?;
+        require(
+            (1..=1024).contains(&self.concurrent_requests),
+            "concurrent_requests",
+            "must be from 1 to 1024",
+        )?;
+        require(
+            self.requests_per_second > 0,
+            "requests_per_second",
+            "must be at least 1",
+        )?;
+        require(
+            (1..=86_400).contains(&self.recheck_seconds),
+            "recheck_seconds",
+            "must be from 1 to 86400",
+        )?;
+        require(
+            self.max_revoked_percent <= 100,
+            "max_revoked_percent",
+            "must be at most 100",
+        )?;
+        self.validate_adapters()
+    }
+
+    fn validate_adapters(&self) -> Result<(), DirectoryConfigError> {
+        let (has_ldap, has_http) = (
+            self.ldap != LdapConfig::default(),
+            self.http != HttpServiceConfig::default(),
+        );
+        let sources = [
+            has_ldap,
+            has_http,
+            !self.program.command.is_empty(),
+            self.keycloak.url.is_some(),
+        ]
+        .into_iter()
+        .filter(|it| *it)
+        .count();
+        require(
+            sources <= 1,
+            "name",
+            "has several of ldap, http, program and keycloak; keep one",
+        )?;
+        require(
+            sources == 1 || self.takes_tokens(),
+            "name",
+            "needs one of [directory.jwt], [directory.ldap], [directory.http] and [directory.program]",
+        )?;
+        require(
+            self.passwords || self.takes_tokens(),
+            "passwords",
+            "must be true without [directory.jwt]",
+        )?;
+        require(
+            !has_http || self.http.url.is_some(),
+            "http.url",
+            "is missing",
+        )?;
+        require(
+            self.keycloak.url.is_none()
+                || self.jwt.issuer.is_some() && self.jwt.client_id.is_some(),
+            "keycloak.url",
+            "needs jwt.issuer and jwt.client_id",
+        )?;
+        check_url("http.url", self.http.url.as_deref())?;
+        check_url("keycloak.url", self.keycloak.url.as_deref())?;
+        if has_ldap {
+            self.ldap.validate()?;
+        }
+        if self.takes_tokens() {
+            self.jwt.validate()?;
+        }
+        Ok(())
+    }
+
+    /// Whether `jwt` is filled in.
+    pub fn takes_tokens(&self) -> bool {
+        self.jwt != JwtConfig::default()
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds)
+    }
+
+    pub(crate) fn recheck(&self) -> Duration {
+        Duration::from_secs(self.recheck_seconds)
+    }
+}
+
+pub(crate) fn invalid(key: &'static str, problem: impl std::fmt::Display) -> DirectoryConfigError {
+    DirectoryConfigError {
+        key,
+        problem: problem.to_string(),
+    }
+}
+
+pub(crate) fn require(
+    is_valid: bool,
+    key: &'static str,
+    problem: &str,
+) -> Result<(), DirectoryConfigError> {
+    is_valid.then_some(()).ok_or_else(|| invalid(key, problem))
+}
+
+/// URLs appear in logs, so they must not carry secrets.
+pub(crate) fn check_url(key: &'static str, url: Option<&str>) -> Result<(), DirectoryConfigError> {
+    let is_plain = |url: Url| {
+        matches!(url.scheme(), "http" | "https")
+            && !url.authority().contains('@')
+            && url.query().or(url.fragment()).is_none()
+    };
+    require(
+        url.is_none_or(|it| Url::parse(it).is_ok_and(is_plain)),
+        key,
+        "must be an https:// or http:// URL without a user, password or query",
+    )
+}
