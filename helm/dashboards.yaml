@@ -232,6 +232,51 @@ overview:
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_abuse_reports_total[$__rate_interval]))
+    Directories:
+      - title: Directory requests
+        question: How many requests to the directories of external accounts are answered, fail, or are dropped as busy?
+        unit: ops
+        queries:
+          '{{result}}': sum by (result) (rate(rookery_directory_requests_total[$__rate_interval]))
+      - title: Unavailable directories
+        question: How many directories have failed their last request, on the worst node?
+        unit: short
+        thresholds: {critical: '> 0.5', alert: RookeryDirectoryDown}
+        queries:
+          unavailable: max(rookery_directory_problems{problem="unavailable"})
+      - title: Directory latency
+        question: Within what time do 99 % of the requests to directories end?
+        unit: s
+        queries:
+          p99: histogram_quantile(0.99, sum by (le) (rate(rookery_directory_request_duration_seconds_bucket[$__rate_interval])))
+      - title: Directory queue
+        question: How many requests wait for their turn on the busiest node?
+        unit: short
+        queries:
+          queued: max(rookery_directory_queue)
+      - title: Dropped directory requests
+        question: How many requests are not sent because they have waited too long?
+        unit: ops
+        thresholds: {warning: '> 0', alert: RookeryDirectoryBusy}
+        queries:
+          busy: sum(rate(rookery_directory_requests_total{result="busy"}[$__rate_interval]))
+      - title: Overdue directory checks
+        question: Is a periodic check of users or groups late or incomplete?
+        unit: short
+        thresholds: {warning: '> 0', alert: RookeryDirectoryCheckOverdue}
+        queries:
+          overdue: max(rookery_directory_problems{problem="overdue"})
+      - title: Directory revocations
+        question: How many accounts do the periodic checks log out, and why?
+        unit: ops
+        queries:
+          '{{cause}}': sum by (cause) (rate(rookery_directory_revocations_total[$__rate_interval]))
+      - title: Held revocations
+        question: How many directories would log out too many users at once?
+        unit: short
+        thresholds: {warning: '> 0', alert: RookeryDirectoryRevocationsHeld}
+        queries:
+          held: max(rookery_directory_problems{problem="held"})
     Webhooks:
       - title: Webhook events
         question: How many events arise for the webhook service, by type, and how many are dropped?

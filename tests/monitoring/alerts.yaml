@@ -267,6 +267,39 @@ RookeryWebhooksFailing:
     'rookery_webhook_requests_total{kind="events",result="status",job="idle"}': 0+0x8 1x6
     'rookery_webhook_events_dropped_total{reason="disabled"}': 0+0x5 50x9
 
+RookeryDirectoryDown:
+  after: 15m
+  fires:  # on one of two nodes, despite a stray success
+    'rookery_directory_problems{problem="unavailable"}': 0+0x7 1x5 0 1
+    'rookery_directory_problems{problem="unavailable",instance="b:9091"}': 0+0x15
+  silent:  # one failure, which the next periodic check clears; another problem
+    'rookery_directory_problems{problem="unavailable"}': 0+0x10 1 1 0 0 0
+    'rookery_directory_problems{problem="held"}': 1x15
+
+RookeryDirectoryBusy:
+  after: 15m
+  fires:
+    'rookery_directory_requests_total{result="busy"}': 0+5x15
+  silent:  # a reconnect storm of three minutes; an outage
+    'rookery_directory_requests_total{result="busy"}': 0+0x9 1000+1000x2 3000x2
+    'rookery_directory_requests_total{result="failed"}': 0+100x15
+
+RookeryDirectoryCheckOverdue:
+  after: 20m
+  fires:  # each check completes, but late
+    'rookery_directory_problems{problem="overdue"}': 1x3 0 1x3 0 1x3 0 1x3 0 1
+  silent:  # one late check; another problem
+    'rookery_directory_problems{problem="overdue"}': 0+0x12 1x4 0+0x2
+    'rookery_directory_problems{problem="held"}': 1x20
+
+RookeryDirectoryRevocationsHeld:
+  after: 10m
+  fires:
+    'rookery_directory_problems{problem="held"}': 0+0x3 1x6
+  silent:  # one check so far; another problem
+    'rookery_directory_problems{problem="held"}': 0+0x8 1 1
+    'rookery_directory_problems{problem="overdue"}': 1x10
+
 RookeryStoreDown:
   after: 5m
   fires:

@@ -182,3 +182,41 @@ groups:
           summary: Webhook requests fail, or events are dropped
           description: 'The webhook service of {{ $labels.job }} fails or cannot keep up.'
           runbook_url: https://runbooks.example.com/rookery/RookeryWebhooksFailing.md
+      # On an idle node, one failure keeps the gauge up for two minutes. The average ignores that, and also a stray success in an outage.
+      - alert: RookeryDirectoryDown
+        expr: max by (namespace, job) (avg_over_time(rookery_directory_problems{problem="unavailable"}[5m])) > 0.5
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: A directory of external accounts is unavailable
+          description: 'Requests from {{ $labels.job }} to a directory fail, so its users cannot log in.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryDirectoryDown.md
+      - alert: RookeryDirectoryBusy
+        expr: sum by (namespace, job) (rate(rookery_directory_requests_total{result="busy"}[4m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Requests to a directory exceed its limits
+          description: '{{ $labels.job }} drops {{ $value | humanize }} directory requests per second that have waited too long.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryDirectoryBusy.md
+      # A slow check lowers the gauge each time it completes.
+      - alert: RookeryDirectoryCheckOverdue
+        expr: max by (namespace, job) (max_over_time(rookery_directory_problems{problem="overdue"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The periodic check of a directory is overdue
+          description: '{{ $labels.job }} has not checked all users and groups of a directory in time, so disabled users may stay logged in.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryDirectoryCheckOverdue.md
+      - alert: RookeryDirectoryRevocationsHeld
+        expr: max by (namespace, job) (rookery_directory_problems{problem="held"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A directory would log out unusually many users
+          description: '{{ $labels.job }} keeps these users logged in until the directory is corrected or an operator confirms.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryDirectoryRevocationsHeld.md
