@@ -254,6 +254,11 @@ webhooks:
   # can also hold the file for `config.webhooks.ca`.
   existingSecret: ""
 
+directories:
+  # -- Secrets with the passwords, keys and CAs of the [directories](#directories) in `config.directory`. Each is mounted at
+  # `/etc/rookery/directories/NAME`.
+  existingSecrets: []
+
 persistence:
   # -- Keep the data directory on a persistent volume. Disable only for tests.
   enabled: true

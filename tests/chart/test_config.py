@@ -102,5 +102,6 @@ def fill(place):
     shutil.copy(place / "tls.crt", place / "ca.crt")
     (place / "uri").write_text("postgresql://app:something@rookery-db-rw.xmpp:5432/app")
     (place / "keys").write_text("a key that has at least 32 characters\n")
+    (place / "basic").write_text("rookery:something")
     for name in ["password", "sentinel", "irc"]:
         (place / name).write_text("something")

@@ -117,7 +117,7 @@ class Values(unittest.TestCase):
     def test_values_that_older_releases_lack_have_their_defaults(self):
         # `helm upgrade --reuse-values` renders with the values.yaml of the installed chart.
         added = ["advertise", "updateGuard", "serviceAccount", "service.federation.proxyProtocolFrom"]
-        added += ["metrics.prometheusRule.runbookBaseUrl", "networkPolicy.sipFrom"]
+        added += ["metrics.prometheusRule.runbookBaseUrl", "networkPolicy.sipFrom", "directories"]
         added += ["enabled", "configCheck", "nameOverride", "commonAnnotations", "patches", "ipFamilyPolicy", "ipFamilies", "assignedIds"]
         added += ["updateStrategy", "minReadySeconds", "revisionHistoryLimit", "startupProbe", "livenessProbe", "readinessProbe"]
         added += ["podSecurityContext", "securityContext", "topologySpreadConstraints", "dnsConfig", "hostAliases", "extraEnvFrom"]

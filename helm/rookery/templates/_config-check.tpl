@@ -59,16 +59,20 @@ placeholder-for-a-secret-that-is-not-checked
 {{- define "rookery.withoutFiles" -}}
 {{- $settings := .settings -}}
 {{- $companions := dict "certificate" "key" "key" "certificate" "client_ca" "client_crl" -}}
-{{- range $key, $value := omit $settings "data_dir" "directory" "socket" -}}
+{{- range $key, $value := omit $settings "data_dir" "socket" -}}
 {{- if kindIs "map" $value -}}
 {{- include "rookery.withoutFiles" (dict "settings" $value "directories" $.directories) -}}
+{{- if and (eq $key "jwt") (eq (get $value "key_file") (include "rookery.placeholderFile" .)) -}}
+{{- /* The placeholder is valid as a secret, but not as a public key. */ -}}
+{{- $_ := set (unset $value "key_file") "secret_file" ($value.secret_file | default (include "rookery.placeholderFile" .)) -}}
+{{- end -}}
 {{- else if kindIs "slice" $value -}}
 {{- range $value -}}
 {{- if kindIs "map" . -}}
 {{- include "rookery.withoutFiles" (dict "settings" . "directories" $.directories) -}}
 {{- end -}}
 {{- end -}}
-{{- else if and (kindIs "string" $value) (include "rookery.isInside" (dict "path" $value "directories" $.directories)) -}}
+{{- else if and (kindIs "string" $value) (ne $key "directory") (include "rookery.isInside" (dict "path" $value "directories" $.directories)) -}}
 {{- if regexMatch `(secret|password|key)_file$` $key -}}
 {{- $_ := set $settings $key (include "rookery.placeholderFile" .) -}}
 {{- else -}}

@@ -143,6 +143,9 @@ true
 {{- if (.Values.webhooks).existingSecret }}
 - {name: webhooks, mountPath: /etc/rookery/webhooks, readOnly: true}
 {{- end }}
+{{- range $index, $secret := (.Values.directories).existingSecrets }}
+- {name: directory-{{ $index }}, mountPath: /etc/rookery/directories/{{ $secret }}, readOnly: true}
+{{- end }}
 {{- if (.Values.storeKey).existingSecret }}
 - {name: store-key, mountPath: /etc/rookery/store-key, readOnly: true}
 {{- end }}
@@ -180,6 +183,9 @@ true
 {{- end }}
 {{- with (.Values.webhooks).existingSecret }}
 - {name: webhooks, secret: {secretName: {{ . | quote }}}}
+{{- end }}
+{{- range $index, $secret := (.Values.directories).existingSecrets }}
+- {name: directory-{{ $index }}, secret: {secretName: {{ $secret | quote }}}}
 {{- end }}
 {{- with (.Values.storeKey).existingSecret }}
 - {name: store-key, secret: {secretName: {{ . | quote }}}}

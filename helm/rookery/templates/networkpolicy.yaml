@@ -41,8 +41,7 @@ spec:
     {{- end }}
     {{- $restoresFromBucket := and (include "rookery.restoresInPod" $) ($.Values.backup.bucket).name }}
     {{- if $restoresFromBucket }}
-    {{- $url := urlParse ($.Values.backup.bucket.endpoint | default "https://s3.amazonaws.com") }}
-    - ports: [{port: {{ regexFind ":[0-9]+$" $url.host | trimPrefix ":" | default (ternary 443 80 (eq $url.scheme "https")) }}}]
+    - ports: [{port: {{ include "rookery.urlPort" ($.Values.backup.bucket.endpoint | default "https://s3.amazonaws.com") }}}]
     {{- end }}
     {{- if or (include "rookery.usesWorkloadIdentity" $) (and $restoresFromBucket (not $.Values.backup.bucketSecret)) }}
     # Credentials for the bucket come from AWS STS (IRSA), or from the node's EKS Pod Identity Agent.
@@ -51,8 +50,10 @@ spec:
       to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
     {{- end }}
     {{- range list ($.Values.config.webhooks).url (($.Values.config.webhooks).check).url | compact }}
-    {{- $url := urlParse . }}
-    - ports: [{port: {{ regexFind ":[0-9]+$" $url.host | trimPrefix ":" | default (ternary 443 80 (eq $url.scheme "https")) }}}]
+    - ports: [{port: {{ include "rookery.urlPort" . }}}]
+    {{- end }}
+    {{- with include "rookery.directoryPorts" $ | fromJsonArray }}
+    - ports: {{ toJson . }}
     {{- end }}
     {{- with $.Values.config.tracing }}
     {{- if .enabled }}
