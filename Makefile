@@ -1,10 +1,10 @@
 # What one does with this repository. `make` alone lists it.
 
 .PHONY: help run cluster test test-all test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions \
-	test-upgrade test-kubernetes test-prosody test-openapi test-libraries simulate check lint audit bench bench-latency micro docs clean
+	test-upgrade test-kubernetes test-prosody test-openapi test-libraries test-directories simulate check lint audit bench bench-latency micro docs clean
 
 TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions test-upgrade \
-	test-kubernetes test-prosody test-openapi test-libraries
+	test-kubernetes test-prosody test-openapi test-libraries test-directories
 # `.ci/setup` puts the programs here that it does not install with apt.
 export PATH := $(PATH):$(CURDIR)/target/tools
 
@@ -28,11 +28,14 @@ test-all: ## run `make test` and every tier below; some need root
 test-cluster: ## test clusters and their faults on PostgreSQL and Redis, as root
 	.ci/tier cluster $(ARGS)
 
-test-interop: ## test with third-party clients, bots, gateways, XMPP servers and SIP software
+test-interop: ## test with third-party clients, bots, gateways, XMPP servers, SIP software and directories
 	.ci/tier interop $(ARGS)
 
 test-libraries: ## log in and send a message with the XMPP libraries of Debian 12
 	.ci/tier libraries
+
+test-directories: ## test accounts from Samba's Active Directory and from Keycloak, as root
+	.ci/tier directories
 
 test-deploy: ## test the chart, the alerts, the dashboards and the packages, as root
 	.ci/tier deploy

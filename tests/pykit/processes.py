@@ -15,9 +15,9 @@ POLL_INTERVAL = 0.02
 LOG_TAIL_CHARACTERS = 3000
 
 
-def is_listening(port: int) -> bool:
+def is_listening(port: int, host: str = "127.0.0.1") -> bool:
     with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+        return probe.connect_ex((host, port)) == 0
 
 
 async def until(condition: Callable[[], object], failure: Callable[[], str]) -> None:
@@ -60,8 +60,8 @@ class Process:
     def describe(self, problem: str) -> str:
         return f"{type(self).__name__} {problem}; its output ends with:\n{self.output()[-LOG_TAIL_CHARACTERS:]}"
 
-    def wait_ready(self, is_ready: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + TIMEOUT
+    def wait_ready(self, is_ready: Callable[[], bool], timeout: float = TIMEOUT) -> None:
+        deadline = time.monotonic() + timeout
         while not is_ready():
             if self.child.poll() is not None or time.monotonic() > deadline:
                 raise RuntimeError(self.describe("did not start"))

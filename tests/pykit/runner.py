@@ -32,6 +32,8 @@ class Suite:
     slow_classes: Sequence[str] = ()
     #: Whether each class gets a network of its own, with only loopback.
     private_network: bool = False
+    #: Whether the suite needs the machine's root. A user namespace has only one user id.
+    real_root: bool = False
 
 
 def main(suite: Suite) -> int:
@@ -45,7 +47,7 @@ def main(suite: Suite) -> int:
     # The server is built by now, and the tests talk only to this machine.
     os.environ["no_proxy"] = "*"
     if suite.private_network:
-        namespaces.restart_inside()
+        namespaces.restart_inside(suite.real_root)
 
     started = time.monotonic()
     reports = []
@@ -74,6 +76,8 @@ def _unmet_requirements(suite: Suite) -> list[str]:
     checks: list[Callable[[], object]] = [partial(programs.require, suite.programs), *suite.checks]
     if suite.private_network:
         checks.append(namespaces.require_support)
+    if suite.real_root:
+        checks.append(namespaces.require_root)
     # The server comes last, so that nobody waits for a build only to learn that a tool is missing.
     return _failed(checks) or _failed([programs.rookery])
 
