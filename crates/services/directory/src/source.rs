@@ -42,6 +42,16 @@ pub(crate) fn verdict(is_yes: bool, account: &BareJid, refusal: Refusal) -> Verd
         .ok_or(refusal)
 }
 
+/// The account of a directory's name, if the two differ only in case. Preparation also maps other spellings, such as `u¹`,
+/// to an account, and those may be different users.
+pub(crate) fn exact_account(name: &str, host: &str) -> Option<BareJid> {
+    let is_exact =
+        |local: &str| local == name.to_lowercase() && local.is_ascii() == name.is_ascii();
+    BareJid::from_parts(Some(name), host)
+        .ok()
+        .filter(|it| it.local().is_some_and(is_exact))
+}
+
 /// Cuts a directory's text to a short line that XML can hold.
 pub(crate) fn clean(text: &str) -> String {
     let is_kept =

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::JwtConfig;
 use crate::http_client::text;
-use crate::source::clean;
+use crate::source::{clean, exact_account};
 
 /// How far the issuer's clock may be ahead, in seconds.
 const CLOCK_SKEW: u64 = 60;
@@ -123,18 +123,14 @@ fn account(config: &JwtConfig, claims: &Value, credential: &Credential) -> Resul
         None if matches!(name, "jid" | "email") => ("", ""),
         None => (value.as_str(), credential.host.as_str()),
     };
-    // Preparation maps several spellings to one account, and they may be different users of the issuer.
     let is_claimed = |it: &BareJid| {
         it.domain() == credential.host
-            && it.local() == Some(&local.to_lowercase())
-            && it.local().map(str::is_ascii) == Some(local.is_ascii())
             && credential
                 .account
                 .as_ref()
                 .is_none_or(|claimed| claimed == it)
     };
-    BareJid::from_parts(Some(local), domain)
-        .ok()
+    exact_account(local, domain)
         .filter(is_claimed)
         .ok_or_else(|| format!("{name} is {}, which is not this account", clean(&value)))
 }

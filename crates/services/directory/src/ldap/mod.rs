@@ -15,7 +15,7 @@ use rookery_stanza::BareJid;
 
 use crate::config::{DirectoryConfig, DirectoryConfigError};
 use crate::recent::Recent;
-use crate::source::{Answer, UserSource, clean, failure};
+use crate::source::{Answer, UserSource, clean, exact_account, failure};
 pub(crate) use config::LdapConfig;
 use entry::{Entry, equals};
 use pool::{Extent, INVALID_CREDENTIALS, Pool, Search};
@@ -108,7 +108,8 @@ impl LdapSource {
             .replace("{host}", host)
             .to_lowercase();
         let account = |name: &String| {
-            BareJid::from_parts(Some(name.to_lowercase().strip_suffix(&suffix)?), host).ok()
+            let (local, rest) = name.split_at_checked(name.len().checked_sub(suffix.len())?)?;
+            exact_account(local, host).filter(|_| rest.to_lowercase() == suffix)
         };
         entry
             .values(&self.config.user_attribute)
