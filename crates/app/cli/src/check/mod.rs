@@ -27,7 +27,7 @@ pub(crate) enum CheckCommand {
     /// Log in to a server, with the first account in the list
     ///
     /// Requires TLS with a trusted certificate for the account's domain, SCRAM (with channel binding if the server
-    /// offers it), resource binding, and stream management (XEP-0198).
+    /// offers it) or else PLAIN, resource binding, and stream management (XEP-0198).
     Login {
         /// The client address; by default the account's domain on port 5222, or 5223 with --direct-tls
         #[arg(value_name = "HOST:PORT")]
