@@ -140,7 +140,7 @@ impl Checker {
         self.context
             .nodes
             .as_ref()
-            .is_none_or(|it| it.home(&key) == Some(it.own_id()))
+            .is_none_or(|it| it.epoch(&key).is_some())
     }
 
     /// Whether this node keeps a host's records up to date. A host that is being erased must get no new ones.
