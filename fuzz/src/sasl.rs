@@ -1,12 +1,13 @@
 //! Fuzz target for SASL. An exchange must not succeed without valid credentials, as the wrong user, or twice.
 //!
-//! The first byte selects the mechanism and the second the TLS state. The client's messages follow, separated by
-//! 0xFF. A fuzzer cannot guess a proof, so `%r` stands for the server's nonce and `%p` for the proof computed from
-//! the correct password.
+//! The first byte selects the mechanism and the second the TLS state and whether the host has a directory. The client's
+//! messages follow, separated by 0xFF. A fuzzer cannot guess a proof, so `%r` stands for the server's nonce and `%p` for
+//! the proof computed from the correct password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use rookery_auth::directory::Credential;
 use rookery_auth::{
     HostAuthConfig, SaslContext, SaslEntropy, SaslExchange, SaslMechanism, SaslOffer,
     SaslStepOutcome, SaslSuccess, SaslprepMode, ScramKeyLookupResult, ScramSalts, TlsAuthDetails,
@@ -20,10 +21,15 @@ const HOST: &str = "h.example";
 const USER: &str = "juliet";
 const PASSWORD: &str = "pencil";
 const SALT: [u8; 16] = [1; 16];
+/// Flag in the second byte: the host has a directory.
+const HAS_DIRECTORY: u8 = 16;
+/// Flag in the second byte: [`USER`] is in `local_accounts`.
+const USER_IS_LOCAL: u8 = 32;
 
 /// A SASL exchange under test, with the messages that both sides have sent so far.
 struct SaslHarness {
     mechanism: SaslMechanism,
+    flags: u8,
     context: SaslContext,
     exchange: SaslExchange,
     /// The client's messages and the server's challenges so far.
@@ -40,14 +46,18 @@ pub fn check(bytes: &[u8]) {
 
 /// Runs one exchange, and returns the authenticated account, if any.
 pub fn login(bytes: &[u8]) -> Option<BareJid> {
-    let [mechanism, tls_flags, messages @ ..] = bytes else {
+    let [mechanism, flags, messages @ ..] = bytes else {
         return None;
     };
-    let context = context(*tls_flags);
-    let offered = context.offer.mechanisms();
+    let context = context(*flags);
+    let mut offered = context.offer.mechanisms().to_vec();
+    if flags & HAS_DIRECTORY != 0 && context.tls.is_some() {
+        offered.push(SaslMechanism::OAuthBearer);
+    }
     let &mechanism = offered.get(usize::from(*mechanism) % offered.len().max(1))?;
     let mut harness = SaslHarness {
         mechanism,
+        flags: *flags,
         context,
         exchange: SaslExchange::new(mechanism, SaslEntropy([9; 24])),
         sent: Vec::new(),
@@ -70,12 +80,12 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
     harness.account
 }
 
-/// Builds the SASL context that `tls_flags` selects: with or without TLS, and with or without a client certificate.
-fn context(tls_flags: u8) -> SaslContext {
+/// Builds the SASL context that `flags` selects: with or without TLS, a client certificate and a directory.
+fn context(flags: u8) -> SaslContext {
     let identities = [format!("{USER}@{HOST}"), format!("nurse@{HOST}")];
-    let known = usize::from(tls_flags >> 1 & 3).min(2);
-    let tls = (tls_flags & 1 == 1).then(|| TlsAuthDetails {
-        exporter: (tls_flags & 8 == 0).then_some([7; 32]),
+    let known = usize::from(flags >> 1 & 3).min(2);
+    let tls = (flags & 1 == 1).then(|| TlsAuthDetails {
+        exporter: (flags & 8 == 0).then_some([7; 32]),
         server_end_point: Some(vec![8; 32]),
         identities: identities
             .iter()
@@ -84,6 +94,8 @@ fn context(tls_flags: u8) -> SaslContext {
             .collect(),
     });
     let policy = HostAuthConfig {
+        directory: (flags & HAS_DIRECTORY != 0).then(|| "app".to_owned()),
+        local_accounts: Vec::from_iter((flags & USER_IS_LOCAL != 0).then(|| USER.to_owned())),
         plain: true,
         anonymous: true,
         fast: false,
@@ -137,6 +149,13 @@ impl SaslHarness {
                 let outcome = self.exchange.on_password_verified(check.run());
                 self.drive(outcome)
             }
+            SaslStepOutcome::AskDirectory(credential) => {
+                self.check_credential(&credential);
+                if *credential.secret == PASSWORD {
+                    self.account = credential.account;
+                }
+                true
+            }
             // `FindTokens`, `Task` and `TaskData` end the run like a failure: this harness offers
             // no token mechanisms or SASL2 tasks.
             SaslStepOutcome::FindTokens(_)
@@ -151,10 +170,53 @@ impl SaslHarness {
         }
     }
 
+    fn is_external(&self, account: &BareJid) -> bool {
+        let is_local = self.flags & USER_IS_LOCAL != 0 && account.local() == Some(USER);
+        self.flags & HAS_DIRECTORY != 0 && !is_local
+    }
+
+    /// Checks that the directory gets the client's secret, and only for an account of this host.
+    fn check_credential(&self, credential: &Credential) {
+        assert!(self.context.tls.is_some(), "a secret in the clear");
+        assert_eq!(credential.host, HOST);
+        let account = credential.account.as_ref();
+        assert!(account.is_none_or(|it| it.domain() == HOST && it.local().is_some()));
+        let (message, secret) = (self.first(), credential.secret.as_str());
+        if credential.is_token {
+            assert_eq!(self.mechanism, SaslMechanism::OAuthBearer);
+            let pairs = message.split('\u{1}').skip(1);
+            let values: Vec<_> = pairs.filter_map(|it| it.strip_prefix("auth=")).collect();
+            assert!(matches!(values[..], [value] if value.trim_end().ends_with(secret)));
+        } else {
+            assert_eq!(self.mechanism, SaslMechanism::Plain);
+            assert!(
+                account.is_some_and(|it| self.is_external(it)),
+                "the password of a local account"
+            );
+            assert_eq!(message.rsplit('\0').next(), Some(secret));
+            let authzid = message.split('\0').next().unwrap_or_default();
+            let is_own = BareJid::parse(authzid).ok().as_ref() == account;
+            assert!(authzid.is_empty() || is_own, "another user's authzid");
+        }
+    }
+
     /// Checks that a successful client has proved its identity.
     fn check_success(&self, success: &SaslSuccess) {
         assert_eq!(success.mechanism, self.mechanism);
         assert_eq!(success.account.domain(), HOST);
+        assert_ne!(
+            self.mechanism,
+            SaslMechanism::OAuthBearer,
+            "an unchecked token"
+        );
+        let needs_no_password = matches!(
+            self.mechanism,
+            SaslMechanism::External | SaslMechanism::Anonymous
+        );
+        assert!(
+            needs_no_password || !self.is_external(&success.account),
+            "the stored password of an external account"
+        );
         let last = self.sent.last().map_or(&[][..], Vec::as_slice);
         let tls = self.context.tls.as_ref();
         match (self.mechanism, self.mechanism.scram_hash()) {

@@ -68,6 +68,9 @@ fn sasl_succeeds_with_a_valid_proof() {
         "authzid",
         "plain_prepared",
         "external",
+        "directory_plain",
+        "directory_local_account",
+        "oauthbearer",
     ] {
         let bytes = fs::read(folder("sasl").join(seed)).unwrap();
         let account = sasl::login(&bytes);
