@@ -49,6 +49,8 @@ const SEARCHES: [(&str, &str, &str); 7] = [
 fn example(field: &str, schema: &Value) -> Value {
     match (field, schema["type"].as_str()) {
         ("to" | "user" | "owner" | "contact" | "address", _) => json!("bob@localhost"),
+        ("members", _) => json!(["bob@localhost"]),
+        ("group", _) => json!("staff"),
         ("affiliation", _) => json!("outcast"),
         ("role", _) => json!("admin"),
         ("node", _) => json!("news"),
@@ -129,6 +131,7 @@ async fn an_operation_refuses_other_kinds_of_address_and_changes_nothing() {
         &server,
         "room create hall@conference.localhost --owner alice@localhost",
     );
+    run(&server, "group set localhost staff --label Staff");
     let create = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><create node='news'/></pubsub>";
     ask(&mut alice, "set", "pubsub.localhost", create)
         .await
@@ -136,6 +139,7 @@ async fn an_operation_refuses_other_kinds_of_address_and_changes_nothing() {
     let state = || {
         [
             "user list",
+            "group list localhost",
             "room show hall@conference.localhost",
             "pubsub list pubsub.localhost",
         ]

@@ -213,6 +213,8 @@ async fn no_role_is_offered_a_link_that_fails() {
         "room create hall@conference.localhost --owner alice@localhost",
     );
     run(&server, "host add shop.example");
+    run(&server, "group set localhost staff");
+    run(&server, "group add localhost staff alice@localhost");
     let _alice = online(&server, "alice", "pc").await;
     for role in ["read", "operate", "viewer", "support", "admin", TENANT] {
         let (cookie, _) = log_in(&server, role).await;

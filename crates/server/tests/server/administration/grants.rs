@@ -33,7 +33,7 @@ pub(super) struct Grants {
 }
 
 /// Sends an IQ. Returns the result as XML, or `None` after an error.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     client: &mut Client,
     kind: &str,
     to: &str,
@@ -46,7 +46,7 @@ pub(super) async fn ask(
     (answer.await.ok()?.attribute("type") == Some("result")).then(|| last(client))
 }
 
-pub(super) fn registration(name: &str) -> String {
+pub(crate) fn registration(name: &str) -> String {
     let password = Server::PASSWORD;
     format!(
         "<query xmlns='jabber:iq:register'><username>{name}</username><password>{password}</password></query>"
@@ -57,7 +57,7 @@ fn last(client: &Client) -> String {
     String::from_utf8_lossy(client.raw()).replace("&amp;", "&")
 }
 
-pub(super) fn between(text: &str, start: &str, end: char) -> String {
+pub(crate) fn between(text: &str, start: &str, end: char) -> String {
     let (_, rest) = text
         .split_once(start)
         .unwrap_or_else(|| panic!("{start}: {text}"));
@@ -201,7 +201,7 @@ impl User<'_> {
 }
 
 /// Whether a message causes a notification, which would arrive before the answer to a later request.
-async fn is_pushed(service: &mut Client, account: &str) -> bool {
+pub(crate) async fn is_pushed(service: &mut Client, account: &str) -> bool {
     service.tell(account, "hello").await.unwrap();
     let ping = format!("<iq type='get' id='end' to='{account}'><ping xmlns='urn:xmpp:ping'/></iq>");
     service.send(ping).await.unwrap();

@@ -36,6 +36,9 @@ async fn fill(server: &Server) -> Client {
         "motd set shop.example old-welcome --welcome",
         "name reserve old-name@shop.example",
         "invitation create shop.example",
+        "group set shop.example staff --label old-label",
+        "group add shop.example staff eve@shop.example --names old-member",
+        r"group add shop.example staff john\40corp.com@shop.example",
         "host quota shop.example --accounts 50",
     ] {
         run(server, line);
@@ -93,6 +96,7 @@ async fn assert_nothing_is_inherited(server: &Server) {
         run(server, "invitation list shop.example")["invitations"],
         json!([])
     );
+    assert_eq!(run(server, "group list shop.example")["groups"], json!([]));
     add_eve(server);
     let export = run(server, "host export shop.example");
     assert!(export["host"]["max_accounts"].is_null());
@@ -302,7 +306,14 @@ async fn an_export_has_each_kind_of_data_once_and_stays_within_its_host() {
         );
         all += &page.to_string();
     }
-    for text in ["old-post", "old-welcome", "old-name", "old-message"] {
+    for text in [
+        "old-post",
+        "old-welcome",
+        "old-name",
+        "old-message",
+        "old-label",
+        "old-member",
+    ] {
         assert_eq!(all.matches(text).count(), 1, "{text}: {all}");
     }
     assert!(all.contains("old-node") && all.contains("40corp"), "{all}");

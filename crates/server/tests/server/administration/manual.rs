@@ -8,7 +8,8 @@ use rookery_testkit::{Server, TestCertificateAuthority};
 use super::fixture::{options, run, token};
 use super::hosts::certificate_files;
 
-const PAGES: [&str; 5] = [
+const PAGES: [&str; 6] = [
+    "groups.md",
     "administration.md",
     "cannot-log-in.md",
     "abuse.md",

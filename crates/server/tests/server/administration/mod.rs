@@ -5,7 +5,7 @@ mod ad_hoc;
 mod addresses;
 mod console;
 mod files;
-mod fixture;
+pub(crate) mod fixture;
 mod grants;
 mod host_data;
 mod host_erasure;
@@ -21,4 +21,5 @@ mod sessions;
 mod tokens;
 mod users;
 
+pub(crate) use grants::{ask, between, is_pushed, registration};
 pub(crate) use hosts::certificate_files;

@@ -136,6 +136,7 @@ pub(crate) fn has_host(server: &Server) -> bool {
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     options.extra.push_str(SIP);
+    let is_previous_release = options.program.is_some();
     let accounts = ["alice", "bob", "carol", "dave"]
         .map(str::to_owned)
         .to_vec();
@@ -184,7 +185,33 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     add_logins(&server, &mut alice).await;
     add_upload(&server, &mut alice).await;
     add_administration(&server);
+    // Release 0.1.0 has no shared groups.
+    if !is_previous_release {
+        add_group(&server);
+    }
     (server, alice)
+}
+
+fn add_group(server: &Server) {
+    for line in [
+        "group set localhost staff --label Colleagues",
+        "group add localhost staff alice@localhost carol@localhost",
+    ] {
+        super::run(server, &line.split(' ').collect::<Vec<_>>());
+    }
+}
+
+/// Whether Alice has a contact from the shared group.
+pub(crate) async fn has_group(server: &Server) -> bool {
+    let mut alice = server.log_in("alice", "desk").await.unwrap();
+    let roster = ask(
+        &mut alice,
+        "get",
+        ALICE,
+        "<query xmlns='jabber:iq:roster'/>",
+    )
+    .await;
+    roster.contains("<group>Colleagues</group>")
 }
 
 /// Adds the records of the host, and a password reset.

@@ -98,6 +98,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         let listed = server.command(&["user", "list"]).unwrap().stdout;
         assert!(listed.starts_with(b"alice@localhost\n"));
         assert!(fixture::has_host(server));
+        assert!(fixture::has_group(server).await);
     }
 }
 
@@ -110,6 +111,7 @@ async fn delete_alice(store: &str) {
     let list = server.directory().join("accounts");
     fs::write(&list, format!("alice@localhost {}", Server::PASSWORD)).unwrap();
     run(&server, &["user", "import", list.to_str().unwrap()]);
+    assert!(!fixture::has_group(&server).await);
     let mut successor = server.log_in("alice", "laptop").await.unwrap();
     for (probes, stays) in [
         (fixture::own_probes(), false),
@@ -255,6 +257,7 @@ async fn store_copy_moves_everything_through_every_store_and_continues_when_run_
         source = target;
     }
     fixture::check(&source).await;
+    assert!(fixture::has_group(&source).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,6 @@
+//! Accounts from a directory: tokens with a static key, and a mock HTTP service.
+
+pub(crate) mod fixture;
+mod http_service;
+mod tokens;
+pub(crate) mod user_service;
