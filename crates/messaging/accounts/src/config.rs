@@ -58,6 +58,9 @@ pub struct RouterConfig {
     pub window_messages: usize,
     /// Maximum size of those messages, in bytes. Keep it well below `session.max_outgoing_bytes`.
     pub window_bytes: usize,
+    /// A copy of `session.max_outgoing_bytes`, into which a page of offline messages must fit.
+    #[serde(skip)]
+    pub session_queue_bytes: Option<usize>,
     /// Maximum stanzas queued for one account while its data is read or written. Further ones get
     /// `resource-constraint`. Keep it well above `session.max_in_flight_stanzas` and
     /// `federation.in_flight_stanzas`, so that a single fast sender is slowed down instead of
@@ -151,6 +154,7 @@ impl Default for RouterConfig {
             overload_delay_ms: 100,
             window_messages: 5000,
             window_bytes: 2 * 1024 * 1024,
+            session_queue_bytes: None,
             waiting_stanzas: 16_000,
             waiting_bytes: 8 * 1024 * 1024,
             cross_thread_bytes: 64 * 1024 * 1024,

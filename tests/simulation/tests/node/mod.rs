@@ -375,6 +375,7 @@ fn router_config(context: &RunContext) -> rookery_accounts::RouterConfig {
             config.waiting_stanzas
         },
         offline_messages: 17,
+        session_queue_bytes: Some(MAX_OUTGOING_BYTES),
         window_messages: if context.setup.has_small_window {
             2
         } else {

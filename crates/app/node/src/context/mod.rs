@@ -237,7 +237,7 @@ impl NodeContext {
         arbiters: &WorkerThreads,
     ) -> AccountRouter {
         let parts = rookery_shards::AccountRouterDeps {
-            config: self.config.router.clone(),
+            config: router_config(&self.config),
             hosts: self.hosts.table.clone(),
             services: self.services.clone(),
             nodes: cluster.map(JoinedCluster::nodes),
@@ -254,7 +254,7 @@ impl NodeContext {
         let router = AccountRouter::start(parts, &arbiters.handles());
         let changed = router.clone();
         self.settings
-            .on_change(move |config| changed.configure(config.router.clone()));
+            .on_change(move |config| changed.configure(router_config(config)));
         router
     }
 
@@ -398,4 +398,11 @@ fn start_tracing(
     let listen = config.cluster.listen.map(|listen| listen.to_string());
     let address = config.cluster.advertise.clone().or(listen);
     rookery_traces::start(&config.tracing, address, registry, control, scope)
+}
+
+fn router_config(config: &RookeryConfig) -> rookery_accounts::RouterConfig {
+    rookery_accounts::RouterConfig {
+        session_queue_bytes: Some(config.session.max_outgoing_bytes),
+        ..config.router.clone()
+    }
 }

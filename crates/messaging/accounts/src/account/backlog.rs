@@ -174,10 +174,11 @@ impl Account {
         }
         let size: usize = rows.iter().map(|row| row.payload.len()).sum();
         let mut is_last = rows.len() < PAGE_ROWS && size < message_log::PAGE_BYTES;
-        let mut bytes = 0;
+        let queue = cx.env.config.get().session_queue_bytes;
+        let (max_bytes, mut bytes) = (queue.map_or(PAGE_BYTES, |it| PAGE_BYTES.min(it / 2)), 0);
         for row in rows {
             bytes += row.payload.len();
-            if bytes > PAGE_BYTES && bytes > row.payload.len() {
+            if bytes > max_bytes && bytes > row.payload.len() {
                 is_last = false;
                 break;
             }
