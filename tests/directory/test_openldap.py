@@ -166,6 +166,14 @@ class Users(DirectoryTest):
         self.ldap.delete(group("outer"))
         lead.receive("iq", "nested@", 'subscription="remove"')
 
+    def test_groups_with_the_same_name_stay_apart(self):
+        self.ldap.add_users("north", "north2", "south", "south2")
+        self.ldap.add_group("twin", person("north"), person("north2"))
+        members = [f"member: {person(name)}" for name in ("south", "south2")]
+        self.ldap.add(f"cn=twin,{group('twin')}", "groupOfNames", *members)
+        self.eventually(self.login("south").roster, {"south2": {"twin"}})
+        self.assertEqual(self.login("north").roster(), {"north2": {"twin"}})
+
     def test_only_members_of_the_login_group_are_users(self):
         self.ldap.add_users("member")
         self.ldap.add_group("team", person("member"), group("division"))

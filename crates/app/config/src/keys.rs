@@ -1,6 +1,7 @@
 //! The list of all sections and keys, derived from the schema of [`RookeryConfig`].
 
 use rookery_admin::access::AdminTokenConfig;
+use rookery_directory::DirectoryConfig;
 use rookery_sip::SipDomainConfig;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
@@ -90,6 +91,9 @@ impl ConfigKeys {
         }
         if let Some(component) = defaults.get_mut("component") {
             *component = serde_json::to_value(ComponentConfig::default()).unwrap_or_default();
+        }
+        if let Some(directory) = defaults.get_mut("directory") {
+            *directory = serde_json::to_value(DirectoryConfig::default()).unwrap_or_default();
         }
         if let Some(domain) = defaults.pointer_mut("/sip/domain") {
             *domain = serde_json::to_value(SipDomainConfig::default()).unwrap_or_default();

@@ -72,7 +72,10 @@ impl Gate {
             let answer = timeout(limit, request).await.unwrap_or_else(|_| {
                 Err(failure(format!("no answer within {} s", limit.as_secs())))
             });
-            gate.record(answer.as_ref().err(), start.elapsed());
+            // Logins may work while a list of groups is slow or cut off. The periodic check reports that.
+            if purpose != Purpose::Groups {
+                gate.record(answer.as_ref().err(), start.elapsed());
+            }
             drop((permits, sender.send(answer)));
         };
         self.scope

@@ -33,7 +33,11 @@ pub(super) fn row_action(operation: &str, table: &str) -> Option<RowAction> {
         ("list_sessions", _) => ("Disconnect", "disconnect", &[("jid", "jid")]),
         ("list_devices", _) => ("Remove", "remove_device", &[("id", "id")]),
         ("list_contacts", _) => ("Remove", "remove_contact", &[("contact", "contact")]),
-        ("list_groups", _) => ("Members", "list_group_members", &[("group", "group")]),
+        ("list_groups", _) => (
+            "Members",
+            "list_group_members",
+            &[("host", "host"), ("group", "group")],
+        ),
         ("list_group_members", _) => ("Remove", "remove_group_members", &[("members", "jid")]),
         ("list_invitations", _) => ("Revoke", "revoke_invitation", &[("id", "id")]),
         ("list_reserved_names", _) => ("Release", "release_name", &[("jid", "jid")]),

@@ -36,6 +36,7 @@ pub(super) struct GroupPage {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 struct GroupSummary {
     group: String,
+    host: String,
     label: String,
     members: usize,
     /// The groups whose members are in the rosters of this group's members.
@@ -65,6 +66,7 @@ impl Operation for ListGroups {
         });
         let summary = |(group, Group { options, members })| GroupSummary {
             group,
+            host: self.host.clone(),
             members: members.len(),
             source: match (options.is_from_directory, options.has_everyone) {
                 (true, _) => "directory",
@@ -297,8 +299,10 @@ impl Operation for AddGroupMembers {
                 && (cx.accounts.directory_name(&member).is_some()
                     || cx.data.store.account_exists(&member).await?);
             is_account.then_some(()).ok_or_else(|| {
-                ErrorCode::AccountNotFound
-                    .refuse_field("members", format!("{member} is not an account of {host}"))
+                ErrorCode::AccountNotFound.refuse_field(
+                    "members",
+                    format!("{member} is not the JID of an account of {host}"),
+                )
             })
         };
         stream::iter(self.members.clone())

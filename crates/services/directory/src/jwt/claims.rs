@@ -12,6 +12,8 @@ use crate::source::{clean, exact_account};
 
 /// How far the issuer's clock may be ahead, in seconds.
 const CLOCK_SKEW: u64 = 60;
+/// A larger time is in milliseconds by mistake, and would never pass.
+const MAX_TIME: u64 = 1_000_000_000_000;
 
 /// Returns the user of a token at the Unix time `now`.
 pub(super) fn check(
@@ -146,8 +148,10 @@ fn lifetime(claims: &Value, now: u64) -> Result<u64, String> {
 }
 
 fn time(claims: &Value, name: &str) -> Result<Option<u64>, String> {
-    let seconds =
-        |value: &Value| Some(Duration::try_from_secs_f64(value.as_f64()?).ok()?.as_secs());
+    let seconds = |value: &Value| {
+        Some(Duration::try_from_secs_f64(value.as_f64()?).ok()?.as_secs())
+            .filter(|it| *it < MAX_TIME)
+    };
     claims
         .get(name)
         .map(|it| seconds(it).ok_or_else(|| format!("{name} is not a number of seconds")))

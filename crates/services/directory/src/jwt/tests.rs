@@ -119,7 +119,8 @@ fn each_wrong_claim_refuses_the_token() {
         {"iss": "j"}, {"iss": null}, {"aud": "xmpp:example.net"}, {"aud": null}, {"azp": "other"}, {"azp": null},
         {"scope": "chats"}, {"exp": null}, {"exp": "2000"}, {"nbf": 1061}, {"iat": 1061}, {"typ": "ID"},
         {"token_type": "refresh_token"}, {"cnf": {}}, {"jid": "al@example.net"}, {"jid": "bo@example.org"},
-        {"jid": "al"}, {"jid": "\u{ff41}l@example.org"}, {"jid": ["al@example.org"]}, {"jid": null}
+        {"jid": "al"}, {"jid": "\u{ff41}l@example.org"}, {"jid": ["al@example.org"]}, {"jid": null},
+        {"exp": 1.7e12}
     ]);
     for changes in wrong.as_array().unwrap() {
         assert_eq!(

@@ -25,7 +25,8 @@ pub struct LdapConfig {
     pub base: String,
     /// The filter that all users match. It need not exclude disabled ones.
     pub filter: String,
-    /// The attribute with the user's name. For Active Directory, this is `sAMAccountName`.
+    /// The attribute with the user's name. For Active Directory, this is `sAMAccountName`. Each value of an entry
+    /// is an account of its own, and only the first is in shared groups.
     pub user_attribute: String,
     /// What follows the part before the `@` in that attribute, such as `@{host}` for `mail`.
     pub user_suffix: String,

@@ -109,14 +109,10 @@ impl LdapSource {
         };
         self.existing_users(host, Extent::Any, steps).await?;
         if let Some(filter) = &config.group_filter {
-            for entry in self
+            let entries = self
                 .search_groups(host, &filter_for(filter, host), &ATTRIBUTES, steps)
-                .await?
-            {
-                let name = clean(entry.first(&["cn"]));
-                let members = resolver.members(entry).await?;
-                groups.entry(name).or_default().members.extend(members);
-            }
+                .await?;
+            groups = resolver.groups(entries).await?;
         }
         let mut everyone = None;
         if let Some(group) = &config.login_group {
@@ -151,7 +147,9 @@ impl LdapSource {
 
         let all: Vec<_> = groups.keys().cloned().collect();
         for (name, group) in &mut groups {
-            group.options.label.clone_from(name);
+            if group.options.label.is_empty() {
+                group.options.label.clone_from(name);
+            }
             group.options.is_from_directory = true;
             group.options.sees = if config.groups_see_each_other {
                 all.clone()
@@ -265,6 +263,25 @@ impl LdapSource {
 }
 
 impl Resolver<'_> {
+    /// Names each group by its `cn`, or by its DN if another has the same `cn`.
+    async fn groups(&mut self, entries: Vec<Entry>) -> Answer<Groups> {
+        let (mut groups, mut counts) = (Groups::new(), HashMap::<_, usize>::new());
+        for entry in &entries {
+            *counts.entry(clean(entry.first(&["cn"]))).or_default() += 1;
+        }
+        for entry in entries {
+            let label = clean(entry.first(&["cn"]));
+            let name = if counts.get(&label) == Some(&1) {
+                label.clone()
+            } else {
+                clean(&entry.dn)
+            };
+            let group = groups.entry(name).or_default();
+            (group.options.label, group.members) = (label, self.members(entry).await?);
+        }
+        Ok(groups)
+    }
+
     async fn members(&mut self, group: Entry) -> Answer<Members> {
         let (mut members, mut seen, mut level) = (
             Members::new(),

@@ -141,6 +141,7 @@ impl LdapSource {
             .map(|it| (self.accounts(&it, host), it))
             .collect();
         if entries.iter().all(|(names, _)| names.is_empty()) {
+            steps.add("search", "checking that the directory shows any user");
             self.existing_users(host, Extent::Any, steps).await?;
         }
         for (_, entry) in &entries {
