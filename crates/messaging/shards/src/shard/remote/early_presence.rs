@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use rookery_accounts::{AccountEffect, AccountInput, InputSourceAndPermit};
+use rookery_delivery::ClusterPeerRouting;
 use rookery_stanza::{Jid, PresenceType, Stanza, StanzaType};
 
 use crate::shard::WorkerLocalAccounts;
+use crate::shard::slot::LoadedAccount;
 
 /// Maximum sessions of one shard whose presence is repeated.
 const MAX_SESSIONS: usize = 100_000;
@@ -75,7 +77,19 @@ impl WorkerLocalAccounts {
             return;
         }
         let nodes = remote.nodes.clone();
-        for (jid, sent) in std::mem::take(&mut remote.early_presence) {
+        // An account that moves away drops its queued repetitions, so those wait until the move has ended.
+        let (later, due): (EarlyPresence, EarlyPresence) =
+            std::mem::take(&mut remote.early_presence)
+                .into_iter()
+                .partition(|(jid, _)| self.slots.of(&jid.bare()).is_some_and(|it| is_moving(it)));
+        self.repeat_presence(due, &*nodes);
+        if let Some(remote) = &mut self.remote {
+            remote.early_presence.extend(later);
+        }
+    }
+
+    fn repeat_presence(&mut self, due: EarlyPresence, nodes: &dyn ClusterPeerRouting) {
+        for (jid, sent) in due {
             let SentPresence {
                 departure,
                 probed,
@@ -114,4 +128,11 @@ impl WorkerLocalAccounts {
             }
         }
     }
+}
+
+fn is_moving(slot: &LoadedAccount) -> bool {
+    let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
+    slot.is_leaving()
+        || slot.home.account.has_suspended()
+        || slot.home.queue.find(is_suspend).is_some()
 }
