@@ -128,7 +128,7 @@ impl SharedContacts {
         online.into_iter().map(BareJid::to_jid).collect()
     }
 
-    /// Those of `accounts` that have a session.
+    /// Keeps the accounts that have a session.
     pub(crate) fn online_among(&self, accounts: impl Iterator<Item = BareJid>) -> Vec<Jid> {
         let accounts = accounts.map(|it| (it, String::new())).collect();
         self.online

@@ -84,7 +84,7 @@ pub struct KeycloakConfig {
 pub struct DirectoryConfigError {
     /// The key within `[[directory]]`.
     pub key: &'static str,
-    /// What is wrong with it.
+    /// The error message.
     pub problem: String,
 }
 

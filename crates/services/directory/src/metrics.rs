@@ -16,7 +16,7 @@ label! {
 }
 
 label! {
-    /// What an operator must look into.
+    /// A fault that needs an operator.
     pub(crate) enum Problem("problem") {
         /// The last request failed.
         Unavailable = "unavailable",

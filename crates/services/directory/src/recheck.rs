@@ -32,7 +32,7 @@ const CONCURRENT_REVOCATIONS: usize = 8;
 /// An unchanged answer is compared with the store again after this time, or at the account's next login.
 const SETTLED_MEMORY: Duration = Duration::from_secs(3600);
 
-/// What the periodic checks need of the node.
+/// Dependencies of the periodic checks.
 #[derive(Debug)]
 pub struct RecheckContext {
     /// The accounts.

@@ -163,7 +163,7 @@ async fn ask(
     }
 }
 
-/// What checks an account's logins.
+/// The account's source: the store or a directory.
 pub(super) fn source(cx: &OperationContext<'_>, account: &BareJid) -> String {
     cx.accounts
         .directory_name(account)

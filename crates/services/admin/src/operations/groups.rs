@@ -292,7 +292,7 @@ impl Operation for AddGroupMembers {
             .iter()
             .filter(|it| !it.is_empty())
             .try_for_each(|it| check_text("names", it))?;
-        // A free name would give its membership to whoever registers it.
+        // A user who registers a free name would inherit its membership.
         let check = |BareAddress(member)| async move {
             let is_account = member.domain() == host.domain()
                 && member.local().is_some()

@@ -129,7 +129,7 @@ pub(super) struct ShowUser {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct UserDetails {
     jid: String,
-    /// What checks the account's logins: `store`, or `directory` and its name.
+    /// The account's source: `store`, or `directory` and its name.
     #[serde(default)]
     source: String,
     /// The directory's last answer about the user.

@@ -50,7 +50,7 @@ pub struct JwtConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Introspection {
-    /// Those that are not JWTs.
+    /// Opaque tokens only.
     Opaque,
     /// All, so that a revoked JWT is refused.
     Always,

@@ -28,7 +28,7 @@ pub struct LdapConfig {
     /// The attribute with the user's name. For Active Directory, this is `sAMAccountName`. Each value of an entry
     /// is an account of its own, and only the first is in shared groups.
     pub user_attribute: String,
-    /// What follows the part before the `@` in that attribute, such as `@{host}` for `mail`.
+    /// The suffix after the localpart in that attribute, such as `@{host}` for `mail`.
     pub user_suffix: String,
     /// The attributes for the display name. The first that has a value counts.
     pub name_attributes: Vec<String>,

@@ -27,7 +27,7 @@ enum Reference {
     Uid(String),
 }
 
-/// What a reference has turned out to be.
+/// The entry that a reference names.
 enum Target {
     User(BareJid, String),
     Group(Vec<Reference>),
