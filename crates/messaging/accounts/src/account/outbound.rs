@@ -35,7 +35,9 @@ impl Account {
             }
             _ => {}
         }
-        stanza.from = Some(session.jid.clone());
+        if !self.keeps_from(&session.jid, &stanza) {
+            stanza.from = Some(session.jid.clone());
+        }
         self.filter_sent(&StanzaSender::Session(session.id), stanza, cx, step);
     }
 
@@ -190,8 +192,9 @@ impl Account {
                 self.record_directed(from, to, cx, step);
             }
             let ingress = StanzaDedupId::of_presence(session.0, self.ingress.next_id());
-            let presence = AccountEffect::SendSessionPresence(stanza, ingress);
-            step.next_effects().push(presence);
+            let from = stanza.from.clone();
+let presence = AccountEffect::SendSessionPresence(stanza, ingress); step.next_effects().push(presence);
+if let Some(from) = &from { self.follow_room(from, to, is_available, cx, step); }
         } else {
             self.route_or_receive(stanza, to, cx, step);
         }

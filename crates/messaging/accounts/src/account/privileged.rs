@@ -1,4 +1,4 @@
-//! XEP-0356: components that read and change rosters, and send stanzas for accounts.
+//! XEP-0356: components, and the administration API's sessions, that read and change rosters, and send stanzas for accounts.
 
 use std::sync::Arc;
 
@@ -29,7 +29,21 @@ impl Account {
             })
     }
 
-    /// The subscription state that a privileged component, such as a gateway, sets for a contact on its own domain.
+    /// Whether the server has opened this session itself, for an administrative operation.
+    fn is_internal_session(&self, jid: &Jid) -> bool {
+        let session = self.sessions.at(jid).filter(|_| self.is_own(jid));
+        session.is_some_and(|it| it.credential_version.is_none())
+    }
+
+    /// Whether an administrative operation has chosen another address of the account as a message's sender.
+    pub(super) fn keeps_from(&self, session: &Jid, stanza: &Stanza) -> bool {
+        matches!(stanza.kind, StanzaType::Message(_))
+            && (stanza.from.as_ref()).is_some_and(|it| it != session && self.is_own(it))
+            && self.is_internal_session(session)
+    }
+
+    /// The subscription state that an administrative operation sets, or that a privileged component, such as a gateway,
+    /// sets for a contact on its own domain.
     ///
     /// In all other cases a roster set cannot change the subscription state (RFC 6121 §2.1.2.5).
     pub(super) fn granted(
@@ -38,7 +52,7 @@ impl Account {
         query: &Element,
         contact: &BareJid,
     ) -> Option<Subscription> {
-        let from = request.from.as_ref().filter(|from| !self.is_own(from))?;
+        let from = request.from.as_ref()?;
         let item = query.child("item", ns::ROSTER)?;
         let state = match item.attribute("subscription")? {
             "both" => Subscription::Both,
@@ -47,7 +61,9 @@ impl Account {
             "none" => Subscription::None,
             _ => return None,
         };
-        (contact.domain() == from.domain()).then_some(state)
+        let is_gateway = !self.is_own(from) && contact.domain() == from.domain();
+        let is_forced = item.attribute("forced").is_some() && self.is_internal_session(from);
+        (is_gateway || is_forced).then_some(state)
     }
 
     /// Sends roster pushes to privileged components (XEP-0356 §3.4).

@@ -114,6 +114,8 @@ impl Account {
             groups,
             listed: true,
             subscription: state.unwrap_or(before.subscription),
+            pending_out: before.pending_out && !state.is_some_and(has_to),
+            pending_in: before.pending_in.filter(|_| !state.is_some_and(has_from)),
             ..before
         };
         let bytes = self
@@ -131,6 +133,9 @@ impl Account {
         let mut then = AccountEffects::default();
         self.push_item(&item, &update, &mut then);
         self.respond(&request, None, &mut then);
+        if has_from(before.subscription) && !has_from(item.subscription) {
+            self.hide_presence(item.jid.as_jid(), &mut then);
+        }
         let mut write =
             StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
                 .or_bounce(request, Condition::NotAllowed);
