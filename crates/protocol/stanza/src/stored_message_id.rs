@@ -11,6 +11,8 @@ const SEQUENCE_BITS: u32 = 20;
 /// Upper limit for the timestamp in a message id, in unix milliseconds (the year 2109). Ids never
 /// decrease, so without this limit, a clock set far into the future could use up all remaining ids.
 const MAX_TIME_MS: u64 = 1 << 42;
+/// Marks a [position in a room's log](StoredMessageId::of_room_position). No sort key has this bit.
+const ROOM_FLAG: u64 = 1 << 63;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;
 
@@ -44,6 +46,17 @@ impl StoredMessageId {
     /// Rebuilds an id from its sort key (`order`) and its random half (`salt`).
     pub fn from_halves(order: u64, salt: u64) -> Self {
         Self { order, salt }
+    }
+
+    /// Creates the id by which a session confirms a message that is in a room's log instead of its account's. `room`
+    /// identifies the room, and `order` is the message's sort key there.
+    pub fn of_room_position(room: u64, order: u64) -> Self {
+        Self::from_halves(order | ROOM_FLAG, room)
+    }
+
+    /// The room and the sort key, if the id is from [`Self::of_room_position`].
+    pub fn room_position(self) -> Option<(u64, u64)> {
+        (self.order & ROOM_FLAG != 0).then_some((self.salt, self.order & !ROOM_FLAG))
     }
 
     /// The lowest sort key that the id of a message stored at `time` (unix milliseconds) can have.

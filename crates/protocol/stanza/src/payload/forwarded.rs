@@ -74,13 +74,7 @@ impl ForwardedStanza {
         if let Some(delay) = &self.delay {
             delay.to_element().write(ns::FORWARD, out);
         }
-        let name_ends = |byte: &u8| matches!(byte, b' ' | b'/' | b'>');
-        if let Some(name) = stanza.iter().position(name_ends) {
-            let (tag, rest) = stanza.split_at(name);
-            out.extend_from_slice(tag);
-            out.extend_from_slice(b" xmlns='jabber:client'");
-            out.extend_from_slice(rest);
-        }
+        write_nested(stanza, out);
         out.extend_from_slice(b"</forwarded>");
     }
 
@@ -105,6 +99,17 @@ impl ForwardedStanza {
                 .and_then(DelayedDelivery::parse),
             ..Self::new(&stanza)
         })
+    }
+}
+
+/// Writes a serialised stanza inside an element of another namespace.
+pub(super) fn write_nested(stanza: &[u8], out: &mut Vec<u8>) {
+    let name_ends = |byte: &u8| matches!(byte, b' ' | b'/' | b'>');
+    if let Some(name) = stanza.iter().position(name_ends) {
+        let (tag, rest) = stanza.split_at(name);
+        out.extend_from_slice(tag);
+        out.extend_from_slice(b" xmlns='jabber:client'");
+        out.extend_from_slice(rest);
     }
 }
 

@@ -15,6 +15,7 @@ mod write;
 
 pub use name::PayloadName;
 pub use parse::{InvalidStanza, StanzaParseError};
+pub(crate) use payload::NO_LIMITS;
 
 use crate::Jid;
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits};
 
 /// Disables all XML limits. For XML that was already checked when it arrived, or that this server
 /// generated.
-pub(super) const NO_LIMITS: XmlLimits = XmlLimits {
+pub(crate) const NO_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, DueLogsPage, ForeignArchiveId,
-    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchiveRange, DueLogsPage,
+    ForeignArchiveId, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
     MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionLease,
-    RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
+    RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter, scan_each,
 };
 use rookery_storage::{OpenForWritingResult, StoreError, WriteFencingToken};
 use tokio_postgres::Row;
@@ -116,6 +116,33 @@ impl MessageLog for PostgresStore {
     ) -> Result<MessageLogScanResult, StoreError> {
         self.read_page(account, scan, None, PageLimits { rows, bytes })
             .await
+    }
+
+    async fn scan_many(
+        &self,
+        ranges: &[ArchiveRange],
+        end: ArchivePageDirection,
+        rows: usize,
+        bytes: usize,
+    ) -> Result<Vec<MessageLogScanResult>, StoreError> {
+        if ranges.iter().any(|it| it.filter.with.is_some()) {
+            return scan_each(self, ranges, end, rows, bytes).await;
+        }
+        let limits = PageLimits { rows, bytes };
+        let found = self
+            .database
+            .run(scan::of_many(ranges, end, limits))
+            .await?;
+        let mut by_range: Vec<Vec<Row>> = ranges.iter().map(|_| Vec::new()).collect();
+        for row in found {
+            if let Some(rows) = by_range.get_mut(size(column(&row, row.len() - 1)?)) {
+                rows.push(row);
+            }
+        }
+        by_range
+            .iter()
+            .map(|rows| scan::result(rows, limits))
+            .collect()
     }
 
     async fn scan_by_words(
@@ -319,11 +346,7 @@ impl PostgresStore {
             .database
             .run(scan::statement(account, scan, words, limits))
             .await?;
-        let page = scan::page(&found, limits)?;
-        Ok(MessageLogScanResult {
-            is_last: page.len() == found.len(),
-            rows: page.into_iter().map(|message| message.row).collect(),
-        })
+        scan::result(&found, limits)
     }
 }
 

@@ -4,13 +4,13 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::MessageRowBackup;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, MAX_ORIGIN_SCAN, MessageLogScan, StoredMessageId,
-    WordFilter,
+    ArchiveFilter, ArchivePageDirection, ArchiveRange, MAX_ORIGIN_SCAN, MessageLogScan,
+    MessageLogScanResult, StoredMessageId, WordFilter,
 };
 use tokio_postgres::Row;
 
 use super::columns::{self, conversation};
-use crate::statement::{Statement, bound};
+use crate::statement::{Statement, bound, localpart};
 
 /// How much one read returns at most. It may exceed `bytes` by one message.
 #[derive(Clone, Copy, Debug)]
@@ -85,4 +85,36 @@ pub(super) fn page(rows: &[Row], limits: PageLimits) -> Result<Vec<MessageRowBac
         }
     }
     Ok(page)
+}
+
+/// Like [`page`], as the result of a scan.
+pub(super) fn result(rows: &[Row], limits: PageLimits) -> Result<MessageLogScanResult, StoreError> {
+    let page = page(rows, limits)?;
+    Ok(MessageLogScanResult {
+        is_last: page.len() == rows.len(),
+        rows: page.into_iter().map(|message| message.row).collect(),
+    })
+}
+
+/// Scans several archives, without a filter by correspondent. The last column is the index of the range.
+pub(super) fn of_many(
+    ranges: &[ArchiveRange],
+    end: ArchivePageDirection,
+    limits: PageLimits,
+) -> Statement {
+    Statement::lookup(
+        "SELECT found.*, number - 1
+        FROM unnest($1, $2, $3, $4, $5, $6) WITH ORDINALITY AS wanted (host, localpart, low, high, since, until, number),
+            rookery.read_archive(host, localpart, low, high, $7, $8, $9, since, until) WITH ORDINALITY AS found
+        ORDER BY number, found.ordinality",
+    )
+    .with_each(ranges, |it| it.owner.domain().to_owned())
+    .with_each(ranges, |it| localpart(&it.owner))
+    .with_each(ranges, |it| key_after(it.after))
+    .with_each(ranges, |it| it.before.map(|id| bound(id.order()) - 1))
+    .with_each(ranges, |it| it.filter.start.map(bound))
+    .with_each(ranges, |it| it.filter.end.map(bound))
+    .with(end == ArchivePageDirection::Newest)
+    .with(bound(limits.rows))
+    .with(bound(limits.bytes))
 }

@@ -2,11 +2,13 @@
 
 mod appending;
 mod delivering;
+mod merging;
 mod paging;
 mod retention;
 
 pub use appending::*;
 pub use delivering::*;
+pub use merging::*;
 pub use paging::*;
 pub use retention::*;
 
@@ -58,6 +60,7 @@ macro_rules! message_log_suite {
             owed_rows_are_found_by_their_ids
             paging_covers_the_archive_in_both_directions
             a_page_stays_between_its_cursors
+            merged_pages_cover_several_archives_in_order
             a_page_of_large_messages_has_fewer_rows
             an_unknown_page_cursor_is_rejected
             a_row_id_with_the_wrong_salt_is_not_found

@@ -10,8 +10,8 @@ use rookery_telemetry::MetricLabel;
 
 use super::{MeteredStore, Result};
 use crate::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, DueLogsPage, ForeignArchiveId,
-    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchiveRange, DueLogsPage,
+    ForeignArchiveId, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
     MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionLease,
     RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
 };
@@ -70,6 +70,17 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
             self.inner.scan(account, scan, limit, bytes),
         )
         .await
+    }
+
+    async fn scan_many(
+        &self,
+        ranges: &[ArchiveRange],
+        end: ArchivePageDirection,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<MessageLogScanResult>> {
+        let scan = self.inner.scan_many(ranges, end, limit, bytes);
+        self.measure(StoreOperationLabel::ReadLog, scan).await
     }
 
     async fn scan_by_words(

@@ -6,6 +6,7 @@
 //! be read any more, but its deduplication id (*ingress id*) is remembered for an hour after the append.
 
 mod memory;
+mod merge;
 mod query;
 mod reads;
 mod retention;
@@ -14,6 +15,7 @@ mod search;
 mod writer;
 
 pub use memory::MemoryMessageLog;
+pub use merge::{ArchiveRange, MergedPage, scan_each};
 pub use query::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
     ArchivedMessagePage, MessageLogScan, MessageLogScanResult, MessageRetention, RetentionOutcome,
@@ -147,6 +149,17 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         limit: usize,
         bytes: usize,
     ) -> Result<MessageLogScanResult, StoreError>;
+
+    /// Like [`Self::scan`] of each of several archives, with the limits for each. A backend should need one round trip.
+    async fn scan_many(
+        &self,
+        ranges: &[ArchiveRange],
+        end: ArchivePageDirection,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<MessageLogScanResult>, StoreError> {
+        scan_each(self, ranges, end, limit, bytes).await
+    }
 
     /// Like [`Self::scan`] of an archive, but may skip messages whose own [`WordFilter`] does not contain `words`.
     async fn scan_by_words(
