@@ -116,6 +116,17 @@ pub(crate) struct DeliveryWindow {
     pub(crate) bytes: usize,
 }
 
+// === impl DeliveryWindow ===
+
+impl DeliveryWindow {
+    pub(crate) fn half(self) -> Self {
+        Self {
+            messages: self.messages.div_ceil(2),
+            bytes: self.bytes.div_ceil(2),
+        }
+    }
+}
+
 // === impl RouterConfig ===
 
 impl RouterConfig {
@@ -125,6 +136,15 @@ impl RouterConfig {
             messages: self.window_messages.max(1),
             bytes: self.window_bytes.max(1),
         }
+    }
+
+    /// The further window for the messages of subscribed rooms.
+    pub(crate) fn room_window(&self) -> DeliveryWindow {
+        let mut window = self.window();
+        window.bytes = window
+            .bytes
+            .min(self.session_queue_bytes.map_or(usize::MAX, |it| it / 2));
+        window.half().half()
     }
 
     /// The limits on one account's offline messages.

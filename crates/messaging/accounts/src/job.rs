@@ -3,7 +3,8 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
-use rookery_extension::IqAnswerWithActions;
+use rookery_archive::followers::UnreadQuery;
+use rookery_extension::{AccountData as _, IqAnswerWithActions, RoomServices};
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::{
     MessageIdAssigner, MessageLog, MessageLogPagingExt as _, MessageRowHeader, NewMessageRow,
@@ -32,6 +33,7 @@ pub struct AccountStoreJob {
     append: Vec<NewMessageRow>,
     retractions: Vec<PendingRetraction>,
     read: Option<UnackedMessagesPageRequest>,
+    room_read: Option<Box<UnreadQuery>>,
     summarizes_log: bool,
     /// Whether `read` would find no message, and so need not ask the store.
     owes_nothing: bool,
@@ -59,6 +61,7 @@ impl AccountStoreJob {
             append: Vec::new(),
             retractions: Vec::new(),
             read: None,
+            room_read: None,
             summarizes_log: false,
             owes_nothing: false,
             awaits_confirmations: false,
@@ -101,6 +104,7 @@ impl AccountStoreJob {
             AccountStoreOperation::Read(after) => {
                 self.read = Some(UnackedMessagesPageRequest { after: *after });
             }
+            AccountStoreOperation::ReadRooms(query) => self.room_read = Some(std::mem::take(query)),
             AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
                 self.summarizes_log = true;
@@ -120,6 +124,7 @@ impl AccountStoreJob {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
             && !self.reads()
+            && self.room_read.is_none()
             && self.data.is_empty()
             && self.feature_request.is_none();
         let bytes: usize = self.append.iter().map(|it| it.message.payload.len()).sum();
@@ -169,6 +174,9 @@ impl AccountStoreJob {
         if let Some(ask) = self.feature_request {
             answers.outcome = Some(Box::new(ask.await));
         }
+        if let Some(query) = self.room_read {
+            answers.room_page = query.run(entities, &self.account).await.ok().map(Box::new);
+        }
         if let Some(confirming) = confirming {
             confirming.closed().await;
         }
@@ -216,6 +224,7 @@ pub async fn open_account(
     let own = [
         removal::REMOVED_CONTACT_KIND,
         DIRECTED,
+        RoomServices::KIND,
         rookery_storage::access::KIND,
     ];
     let kinds = [kinds, &own].concat();

@@ -4,13 +4,15 @@
 //! * [`copied`]: which errors are carbon-copied (XEP-0280);
 //! * [`query`]: archive queries (XEP-0313);
 //! * [`reader`]: the message log reads of those queries;
+//! * [`followers`]: the records of a room's followers, and a subscriber's reads of its log;
 //! * [`tombstone`]: placeholders for retracted messages (XEP-0424);
 //! * [`preferences`]: which of an account's conversations are archived (XEP-0441).
 //!
-//! This crate has no session state. Only [`reader`] does I/O, through the storage traits.
+//! This crate has no session state. Only [`reader`] and [`followers`] do I/O, through the storage traits.
 
 pub mod classification;
 pub mod copied;
+pub mod followers;
 pub mod preferences;
 pub mod query;
 pub mod reader;

@@ -9,6 +9,7 @@ use rookery_storage::message_log::{
 };
 use rookery_storage::records::to_stanza_error;
 
+use crate::followers::SubscribedArchives;
 use crate::query::{
     self, ArchiveOwnerAndRequester, ArchiveQuery, ArchiveQueryLimits, ArchiveQueryStep,
     ArchiveResultIter, ArchiveStoreRead, ArchiveStoreReadResult,
@@ -21,6 +22,8 @@ pub struct ArchiveReader<'a> {
     pub log: &'a dyn MessageLog,
     /// The archive and the requester.
     pub parties: ArchiveOwnerAndRequester<'a>,
+    /// Replaces the reads of an account that has subscribed to rooms.
+    pub subscribed: Option<SubscribedArchives<'a>>,
     /// The limits of a query.
     pub limits: ArchiveQueryLimits,
     /// Edits what was read before the requester gets it, for example to hide addresses. Also gets the paging direction.
@@ -59,6 +62,9 @@ impl ArchiveReader<'_> {
     }
 
     async fn read(&self, read: ArchiveStoreRead) -> Result<ArchiveStoreReadResult, StoreError> {
+        if let Some(subscribed) = &self.subscribed {
+            return subscribed.read(read).await;
+        }
         let (log, archive) = (self.log, self.parties.archive);
         let direction = match &read {
             ArchiveStoreRead::Page(page) | ArchiveStoreRead::Search(page, _) => page.end,
@@ -156,6 +162,7 @@ mod tests {
         let own = rows.last().unwrap().row.id.to_string();
         log.import_rows(&archive, rows, None).await.unwrap();
         let reader = ArchiveReader {
+            subscribed: None,
             log: &log,
             parties: ArchiveOwnerAndRequester {
                 archive: &archive,

@@ -59,7 +59,7 @@ pub struct ReportedMessage {
 #[derive(Debug)]
 pub enum RoomChange {
     /// The room was created with this owner.
-    Created(BareJid),
+    Created(Option<BareJid>),
     /// The room was destroyed.
     Destroyed,
     /// The room's configuration was submitted.

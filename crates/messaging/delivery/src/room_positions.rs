@@ -57,13 +57,32 @@ impl LastRoomMessageIds {
     /// id from a local room.
     fn advance(&mut self, message: &Stanza, has_rooms: impl Fn(&str) -> bool) -> Option<bool> {
         let (from, row) = (message.from.as_ref()?, StanzaId::row_of_room(message)?);
-        match self.find(from.bare_str()) {
+        self.advance_at(from.bare_str(), row, || has_rooms(from.domain()))
+    }
+
+    /// Records a subscriber's message by its [position](StoredMessageId::room_position), and returns whether it is a
+    /// duplicate. These positions are apart from an occupant's.
+    pub fn is_duplicate_position(&mut self, room: u64, order: u64) -> bool {
+        self.advance_at(
+            &format!("{room:x}"),
+            StoredMessageId::from_halves(order, room),
+            || true,
+        ) == Some(false)
+    }
+
+    fn advance_at(
+        &mut self,
+        room: &str,
+        row: StoredMessageId,
+        is_local: impl Fn() -> bool,
+    ) -> Option<bool> {
+        match self.find(room) {
             Ok(at) => {
                 let (_, last) = self.rooms.get_mut(at)?;
                 Some(std::mem::replace(last, row.max(*last)) < row)
             }
-            Err(at) if has_rooms(from.domain()) => {
-                self.rooms.insert(at, (from.bare_str().into(), row));
+            Err(at) if is_local() => {
+                self.rooms.insert(at, (room.into(), row));
                 if self.rooms.len() > MAX_ROOMS {
                     let oldest = self.rooms.iter().map(|(_, row)| *row).min();
                     self.rooms.retain(|(_, row)| Some(*row) != oldest);

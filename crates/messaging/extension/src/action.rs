@@ -51,6 +51,8 @@ pub enum FeatureAction {
     /// Record that a client has displayed the messages from this JID up to this message id
     /// (XEP-0490), so that they no longer count as unread.
     Displayed(Jid, StoredMessageId),
+    /// Stop waking the account's phones for this room, which the user has left on some device.
+    UnfollowRoom(Jid),
     /// Record that a client has deleted these offline messages (XEP-0013 §2.5). The number is their
     /// total size in bytes.
     OfflineMessagesRemoved(Vec<StoredMessageId>, u64),

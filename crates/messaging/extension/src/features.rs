@@ -390,6 +390,12 @@ impl InstalledFeatures {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_session_expired(session, account))
     }
 
+    /// Whether a feature can wake the device that has this full JID.
+    pub fn can_wake(&self, device: &Jid, account: AccountView<'_>) -> bool {
+        let mut handlers = self.inner.waiting_message_handlers.iter();
+        handlers.any(|it| it.can_wake(device, account))
+    }
+
     /// Notifies the features of an IQ reply to the account, such as from a push service, and returns their actions.
     pub fn on_iq_reply(
         &self,

@@ -31,6 +31,7 @@ mod iq;
 mod privileges;
 mod registry;
 mod results;
+mod room_services;
 mod session_data;
 mod session_events;
 mod sessions;
@@ -61,6 +62,7 @@ pub use privileges::{
 };
 pub use registry::{FeatureConflictError, FeatureRegistry};
 pub use results::{ResultMessageSink, ResultMessageStream};
+pub use room_services::RoomServices;
 pub use session_data::{SerializedSessionData, SessionData};
 pub use session_events::{PresenceEvent, SessionEventHandler};
 pub use sessions::{AccountSessionsView, EmptySessionsView, SessionView};

@@ -29,6 +29,11 @@ pub trait UndeliveredMessageHandler: Send + Sync + 'static {
         account: AccountView<'_>,
     ) -> Vec<FeatureAction>;
 
+    /// Whether the handler can wake the device that has this full JID.
+    fn can_wake(&self, _device: &Jid, _account: AccountView<'_>) -> bool {
+        false
+    }
+
     /// Called when a session that had joined MUC rooms ends because its client did not resume it in time.
     fn on_session_expired(&self, _session: &Jid, _account: AccountView<'_>) -> Vec<FeatureAction> {
         Vec::new()

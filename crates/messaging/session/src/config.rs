@@ -38,8 +38,8 @@ pub struct SessionConfig {
     #[schemars(extend("x-reload" = false))]
     pub resume_timeout_seconds: u32,
     /// A longer `resume_timeout_seconds`, up to a day, for a session that has enabled push
-    /// notifications (XEP-0357) and joined a room. It is needed because room messages cause push
-    /// notifications only while the session is still in the room. It does not apply if
+    /// notifications (XEP-0357) and joined a room on another server or a component. Such a room causes push
+    /// notifications only while the session is still in it. It does not apply if
     /// `resume_timeout_seconds` is below 600, or if the client asks for less than 600 seconds. 0
     /// turns it off.
     pub push_resume_timeout_seconds: u32,

@@ -22,6 +22,13 @@ impl LastDeliveredMessageIds {
         delivery: &SessionDelivery,
         has_rooms: impl Fn(&str) -> bool,
     ) -> bool {
+        if let Some((room, order)) = delivery
+            .recovery
+            .row()
+            .and_then(StoredMessageId::room_position)
+        {
+            return self.rooms.is_duplicate_position(room, order);
+        }
         match delivery.recovery {
             UndeliveredStanzaRecovery::RepeatedCopy(row) if self.account >= Some(row) => true,
             // Record the message id, but never drop the message, even if the id is old. It may just

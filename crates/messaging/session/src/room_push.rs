@@ -1,11 +1,11 @@
-//! Recognises sessions that rely on push notifications for room messages. They stay resumable for longer, because a
-//! room sends nothing to a session that has ended.
+//! Recognises sessions that rely on push notifications for a room on another server. They stay resumable for longer,
+//! because such a room sends nothing to a session that has ended.
 
 use rookery_stanza::{IqType, Stanza, StanzaType};
 
 const PUSH: &str = "urn:xmpp:push:0";
 
-/// Tracks whether a client has both enabled push notifications and joined a room.
+/// Tracks whether a client has both enabled push notifications and joined a room on another server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RoomPushTracker {
     has_enabled_push: bool,
@@ -16,12 +16,14 @@ pub(crate) struct RoomPushTracker {
 
 impl RoomPushTracker {
     /// Inspects a stanza from the client. Returns true if the session now relies on push notifications for a room.
-    pub(crate) fn observe(&mut self, stanza: &Stanza) -> bool {
+    pub(crate) fn observe(&mut self, stanza: &Stanza, is_local: impl Fn(&str) -> bool) -> bool {
         match stanza.kind {
             StanzaType::Iq(IqType::Set) if stanza.has("enable", PUSH) => {
                 self.has_enabled_push = true;
             }
-            _ if crate::pacing::is_join(stanza) => {
+            _ if crate::pacing::is_join(stanza)
+                && !stanza.to.as_ref().is_some_and(|to| is_local(to.domain())) =>
+            {
                 self.has_joined_room = true;
             }
             _ => return false,
@@ -46,7 +48,8 @@ mod tests {
             .with_payload(Element::new("x", crate::pacing::MUC));
         for (first, second) in [(&enable, &join), (&join, &enable)] {
             let mut requests = RoomPushTracker::default();
-            let observed = [first, &presence, first, second].map(|it| requests.observe(it));
+            let observed =
+                [first, &presence, first, second].map(|it| requests.observe(it, |_| false));
             assert_eq!(observed, [false, false, false, true]);
         }
     }

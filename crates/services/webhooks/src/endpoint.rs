@@ -10,6 +10,7 @@ use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Certificate, Client, ClientBuilder, Response, StatusCode, Url};
 use rookery_delivery::HookEvent;
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Jid, Stanza, StanzaType, ns};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
@@ -217,6 +218,9 @@ pub(crate) fn domains(event: &HookEvent) -> impl Iterator<Item = &str> {
 
 /// Whether a message has content, and is neither a bounce nor a pubsub notification.
 fn is_conversation(stanza: &Stanza) -> bool {
+    if let Some((mucsub::EventNode::Messages, inner)) = mucsub::unwrap(stanza) {
+        return has_content(&inner);
+    }
     // Pubsub services send from bare JIDs, which clients cannot do.
     let is_notification =
         stanza.has("event", ns::PUBSUB_EVENT) && stanza.from.as_ref().is_some_and(Jid::is_bare);

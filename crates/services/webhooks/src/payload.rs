@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use bytes::Bytes;
 use rookery_delivery::{HookEvent, ReportedMessage, RoomChange, SessionKey};
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Jid, Stanza, StanzaType, date, ns};
 use rookery_telemetry::{MetricLabel as _, label};
 use serde::Serialize;
@@ -135,7 +136,7 @@ impl Fields {
 
     fn with_reported(self, message: &ReportedMessage, has_bodies: bool) -> Self {
         self.with_optional("stanza_id", message.row)
-            .with_stanza(&message.stanza, has_bodies)
+            .with_stanza(&mucsub::content(&message.stanza), has_bodies)
     }
 
     fn with_session(self, session: &SessionKey) -> Self {
@@ -171,7 +172,7 @@ impl Fields {
             HookEvent::Room(room, change) => {
                 let fields = fields.with("room", room);
                 match change {
-                    RoomChange::Created(owner) => fields.with("owner", owner),
+                    RoomChange::Created(owner) => fields.with_optional("owner", owner.as_ref()),
                     RoomChange::Destroyed | RoomChange::Configured => fields,
                     RoomChange::Affiliation(jid, name) => {
                         fields.with("jid", jid).with("affiliation", name)

@@ -242,6 +242,7 @@ impl Account {
         }
         self.reroute_all(returned, ended.as_ref(), cx, step);
         self.notify_of_expected(cx, step);
+        self.store_room_positions(step);
     }
 
     /// Gives a resource that became free to the session that waits for it, unless the account was removed or

@@ -17,7 +17,7 @@ impl Account {
     pub(super) fn detached(
         &mut self,
         id: SessionId,
-        waiting: Vec<SessionDelivery>,
+        mut waiting: Vec<SessionDelivery>,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
@@ -26,10 +26,12 @@ impl Account {
             return;
         };
         self.owed.allow_renotify(session);
+        let was_connected = !session.detached;
         (session.detached, session.suspended) = (true, false);
         session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
+        self.take_room_messages(&mut waiting, was_connected, cx, step);
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.recovery.row();
             // The message needs no push notification if another client has received or confirmed it meanwhile.
@@ -47,8 +49,8 @@ impl Account {
         self.notify_of_expected(cx, step);
     }
 
-    /// Lets features send a push notification when a disconnected session expires while it is in rooms. The client
-    /// must wake up and rejoin, because until then the rooms send it nothing.
+    /// Lets features send a push notification when a disconnected session expires while it is in rooms on other
+    /// servers. The client must wake up and rejoin, because until then those send it nothing.
     pub(super) fn wake_to_rejoin(
         &mut self,
         ended: &AccountSession,
@@ -61,6 +63,14 @@ impl Account {
             if cx.env.hooks.wants_events() {
                 step.report(HookEvent::SessionExpired(ended.key.clone()));
             }
+            if self.is_phone(&ended.key.jid, cx) {
+                // The phone may have joined while the room or the account was on release 0.1.0.
+                ended.follow_rooms(true, cx, step);
+            }
+            let is_remote_room = |it: &Jid| it.is_full() && !cx.env.services.has_rooms(it.domain());
+            if !ended.directed_recipients.iter().any(is_remote_room) {
+                return;
+            }
             let orders = cx
                 .env
                 .features
@@ -70,7 +80,7 @@ impl Account {
     }
 
     /// Whether a room message is from another occupant, and the user is not actively using any client in that room.
-    fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
+    pub(super) fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let Some(from) = &message.from else {
             return false;
         };

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{AccountRecord, AccountRecordUpdate, AccountRecordWrite};
+use rookery_storage::{AccountRecord, AccountRecordWrite};
 
-use super::effect::{AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects};
+use super::effect::AccountInputOutcome;
 use super::{Account, AccountInputContext, CrashedSessionPresence};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
@@ -69,16 +69,14 @@ impl Account {
                 value: Vec::new(),
                 terms: Vec::new(),
             });
-            self.write_directed(writes, step);
+            self.write_exempt_records(writes, step);
         }
     }
 
     /// Deletes the directed-presence records of an ended session, after the recipients were sent unavailable presence.
     pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountInputOutcome) {
         let writes = self.take_ended(session);
-        if !writes.is_empty() {
-            self.write_directed(writes, step);
-        }
+        self.write_exempt_records(writes, step);
     }
 
     /// Sends unavailable presence for sessions that ended in a crash: those that have directed-presence records in the
@@ -118,17 +116,5 @@ impl Account {
             stays
         });
         writes
-    }
-
-    fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountInputOutcome) {
-        step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
-            Box::new(AccountRecordUpdate {
-                account: self.jid.clone(),
-                writes,
-                // Exempt these records from the storage quota. Their number is already bounded by
-                // the limit on each session's directed presence recipients.
-                limit: u64::MAX,
-            }),
-        )));
     }
 }

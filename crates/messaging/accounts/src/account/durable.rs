@@ -1,9 +1,11 @@
 //! Applies the results of store writes to the account.
 
 use bytes::Bytes;
+use rookery_archive::followers::UnreadPage;
 use rookery_extension::IqAnswerWithActions;
 use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
+use rookery_storage::{AccountRecordUpdate, AccountRecordWrite};
 
 use super::effect::{
     AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
@@ -29,6 +31,8 @@ pub(crate) enum StoreOperationResult {
     Failed,
     /// The requested page of stored messages.
     Page(Vec<MessageRow>),
+    /// Unread messages of subscribed rooms.
+    RoomPage(Box<UnreadPage>),
     /// The requested summary of the account's message log.
     LogSummary(Box<MessageLogSummary>),
     /// The result of an IQ request whose handler accessed the store itself.
@@ -36,6 +40,24 @@ pub(crate) enum StoreOperationResult {
 }
 
 impl Account {
+    /// Writes records that the server keeps about the account. They have their own bounds, so the quota does not apply.
+    pub(super) fn write_exempt_records(
+        &self,
+        writes: Vec<AccountRecordWrite>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if !writes.is_empty() {
+            let update = AccountRecordUpdate {
+                account: self.jid.clone(),
+                writes,
+                limit: u64::MAX,
+            };
+            step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
+                Box::new(update),
+            )));
+        }
+    }
+
     /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
@@ -55,6 +77,10 @@ impl Account {
                 self.deliver_page(page, cx, step);
             }
             (AccountStoreOperation::Read(_), _) => self.page_failed(),
+            (AccountStoreOperation::ReadRooms(_), StoreOperationResult::RoomPage(page)) => {
+                self.rooms_read(Some(&page), cx, step)
+            }
+            (AccountStoreOperation::ReadRooms(_), _) => self.rooms_read(None, cx, step),
             (
                 AccountStoreOperation::SummarizeLog(session),
                 StoreOperationResult::LogSummary(survey),

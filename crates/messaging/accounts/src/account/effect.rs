@@ -3,6 +3,7 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
+use rookery_archive::followers::UnreadQuery;
 use rookery_delivery::{
     BoundResource, ExceededLimit, HookEvent, SessionCloseReason, SessionDelivery, SessionId,
     SessionKey,
@@ -79,6 +80,8 @@ pub enum AccountEffect {
     End(SessionCloseReason),
     /// Load the account again before its next input, because its credential version or ban has changed.
     Reload,
+    /// Start the timer after which the account stores its positions in rooms, and repeats a failed read of their logs.
+    StartRoomsTimer,
     /// Start the timer after which a closing session is unbound by force.
     Expire(SessionId),
     /// Record that a session has become active, inactive or detached.
@@ -123,6 +126,8 @@ pub(crate) enum AccountStoreOperation {
     Append(Box<PendingMessageAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
     Read(Option<StoredMessageId>),
+    /// Read a page of unread messages from the logs of subscribed rooms.
+    ReadRooms(Box<UnreadQuery>),
     /// Wait until the message log has recorded all messages that clients have confirmed so far.
     AwaitConfirmations,
     /// Read the archive's range and the undelivered messages, for a session that has just bound (XEP-0386).
@@ -277,6 +282,7 @@ impl AccountStoreOperation {
             self,
             Self::Roster(_)
                 | Self::Read(_)
+                | Self::ReadRooms(_)
                 | Self::FeatureRequest(_)
                 | Self::SummarizeLog(_)
                 | Self::Offline(_)
@@ -438,6 +444,7 @@ impl fmt::Debug for AccountEffect {
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Report(event) => write!(f, "Report({event:?})"),
             Self::Reload => f.write_str("Reload"),
+            Self::StartRoomsTimer => f.write_str("StartRoomsTimer"),
             Self::Expire(session) => f.debug_tuple("Expire").field(session).finish(),
             Self::State(session, state) => write!(f, "State({session:?}, {state:?})"),
             Self::Forget(session) => f.debug_tuple("Forget").field(session).finish(),

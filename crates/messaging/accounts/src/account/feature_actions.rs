@@ -79,7 +79,13 @@ impl Account {
             before,
             after,
         } = outcome;
+        let was_phone = from.as_ref().is_some_and(|it| self.is_phone(it, cx));
         self.run_orders(before, from.as_ref(), cx, step);
+        if let Some(session) = from.as_ref().and_then(|it| self.sessions.at(it))
+            && self.is_phone(&session.key.jid, cx) != was_phone
+        {
+            session.follow_rooms(!was_phone, cx, step);
+        }
         match answer {
             Ok(payload) if from.as_ref().is_some_and(|from| self.is_own(from)) => {
                 self.respond(&request, payload, step.next_effects());
@@ -148,6 +154,7 @@ impl Account {
                 let features = handlers.on_features_discovered(&session, &features, view);
                 self.run_orders(features, Some(&session), cx, step);
             }
+            FeatureAction::UnfollowRoom(room) => self.unfollow_on_all_phones(&room, cx, step),
             FeatureAction::Displayed(chat, row) => self.owed.displayed(&chat, row),
             FeatureAction::OfflineMessagesRemoved(rows, bytes) => self.removed(&rows, bytes),
             FeatureAction::EndAllSessions(reason) => out.push(AccountEffect::End(reason)),

@@ -1,6 +1,8 @@
 //! Handles stanzas addressed to the account (RFC 6121 §8.5).
 
 use rookery_extension::{FilterVerdict, unwrap_privileged};
+use rookery_stanza::payload::mucsub;
+use rookery_stanza::payload::room_update::RoomUpdate;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
@@ -71,6 +73,9 @@ impl Account {
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);
         }
+        if RoomUpdate::matches(&stanza) {
+            return self.room_updated(&stanza, cx, step);
+        }
         if !self.exists() && self.jid.as_jid().has_extended_localpart() {
             return step.next_effects().bounce(stanza, Condition::JidMalformed);
         }
@@ -88,6 +93,10 @@ impl Account {
                 FilterVerdict::Ignore => return step.next_effects().ignore(&stanza),
                 FilterVerdict::Refuse(error) => return step.next_effects().bounce(stanza, error),
             }
+        }
+        if mucsub::unwrap(&stanza).is_some_and(|(_, inner)| !self.still_passes_filters(&inner, cx))
+        {
+            return step.next_effects().ignore(&stanza);
         }
         if let Some(resource) = stanza.from.as_ref().filter(|_| is_departure(&stanza)) {
             return self.announce_crashed_resource(resource.clone(), cx, step);

@@ -8,6 +8,7 @@ use rookery_delivery::{
     SessionRegistration, is_reload_notice,
 };
 use rookery_stanza::payload::client_state::ClientState;
+use rookery_stanza::payload::room_update::RoomUpdate;
 use rookery_stanza::{
     IqType, Jid, MessageType, PresenceType, Stanza, StanzaType, StoredMessageId, ns,
 };
@@ -77,6 +78,8 @@ pub enum AccountInput {
     RepeatPresence(SessionId),
     /// The shared groups have changed, or pushes of an earlier change are left.
     GroupsChanged,
+    /// The timer of [`StartRoomsTimer`](super::AccountEffect::StartRoomsTimer) has expired.
+    RoomsTimerExpired,
     /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
     /// Another node asks to get back the stanzas that it sent and that are still queued here,
@@ -182,7 +185,11 @@ impl AccountInput {
                 StanzaType::Presence(kind) => {
                     !matches!(kind, PresenceType::Unavailable | PresenceType::Error)
                 }
-                StanzaType::Iq(kind) => kind.is_request() || is_privileged_answer(stanza),
+                StanzaType::Iq(kind) => {
+                    kind.is_request()
+                        || is_privileged_answer(stanza)
+                        || RoomUpdate::concerns_offline_account(stanza)
+                }
             },
             // The ended session's undelivered stanzas must be rerouted, even if that means loading the account again.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),
@@ -195,6 +202,7 @@ impl AccountInput {
             | Self::Expired(_)
             | Self::RepeatPresence(_)
             | Self::GroupsChanged
+            | Self::RoomsTimerExpired
             | Self::SessionsLost(_) => false,
         }
     }
@@ -210,6 +218,7 @@ impl AccountInput {
                 true
             }
             StanzaType::Iq(IqType::Get) => stanza.has("vCard", "vcard-temp"),
+            StanzaType::Iq(IqType::Result) => RoomUpdate::concerns_offline_account(stanza),
             _ => false,
         }
     }

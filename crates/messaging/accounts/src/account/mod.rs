@@ -16,6 +16,7 @@
 //!   clients the user is actively using;
 //! * `privileged`, `privileged_iq`, `sender`: components that act for the account (XEP-0356);
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
+//! * `rooms`: the rooms that the account follows without being in them;
 //! * `revocation`: ends logins and sessions after a new password or a ban;
 //! * `registration`: existing sessions, which a node learns of when it takes over the account;
 //! * `feature_actions`: actions that features request; `notifications`: reports pending messages to features.
@@ -52,6 +53,7 @@ mod privileged_iq;
 mod probe;
 mod registration;
 mod revocation;
+mod rooms;
 mod roster;
 mod sender;
 mod session;
@@ -69,7 +71,9 @@ mod window;
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_delivery::SessionId;
-use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, VirtualHosts};
+use rookery_extension::{
+    AccountData as _, FeatureStateMap, InstalledFeatures, RoomServices, VirtualHost, VirtualHosts,
+};
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
@@ -162,6 +166,8 @@ pub struct Account {
     pending: Vec<PendingBind>,
     owed: OfflineMessageState,
     directed: directed::DirectedPresence,
+    /// Only an account that has subscribed to a room has them.
+    rooms: Option<Box<rooms::RoomPositions>>,
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<CarbonCopiedMessageHashes>>,
     ingress: DeduplicationIdGenerator,
@@ -193,6 +199,7 @@ impl Account {
             owed: OfflineMessageState::default(),
             directed: directed::DirectedPresence::default(),
             copied: None,
+            rooms: None,
             ingress: DeduplicationIdGenerator::new(ingress),
             writer: MessageIdAssigner::default(),
             feature_state: FeatureStateMap::default(),
@@ -229,6 +236,7 @@ impl Account {
             self.owed.update_from_tail(tail);
             self.writer.continue_after(tail.last);
             self.feature_state.replace_account_data(kept);
+            self.set_room_services(RoomServices::read(&state.data).unwrap_or_default());
         }
     }
 
@@ -313,20 +321,13 @@ impl Account {
                 self.detached(session, waiting, cx, step);
             }
             AccountInput::Connected(session, state) => self.connected(session, state, cx, step),
-            AccountInput::Confirmed { session, rows } => {
+            AccountInput::Confirmed { session, mut rows } => {
+                self.confirm_room_messages(session, &mut rows, step);
                 self.mark_seen(session, &rows, cx);
                 self.confirmed(rows, step);
             }
-            AccountInput::Suspend(id) => {
-                self.suspend(id);
-                // Before the session may move, wait until its client's delivery confirmations are
-                // in the message log. The account may follow the session to the other node, which
-                // would otherwise deliver those messages again.
-                step.write(StoreOperationWithEffects::new(
-                    AccountStoreOperation::AwaitConfirmations,
-                ));
-                step.next_effects().push(AccountEffect::Suspended(id));
-            }
+            AccountInput::Suspend(id) => self.prepare_move(id, step),
+            AccountInput::RoomsTimerExpired => self.rooms_timer_expired(step),
             AccountInput::Refused {
                 session,
                 why,
@@ -344,6 +345,20 @@ impl Account {
             AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
         }
         self.read_next_page(step);
+        self.read_rooms(cx, step);
+    }
+
+    /// Stops the deliveries to a session that moves to another node, or is saved.
+    fn prepare_move(&mut self, id: SessionId, step: &mut AccountInputOutcome) {
+        self.suspend(id);
+        self.store_room_positions(step);
+        // Before the session may move, wait until its client's delivery confirmations are
+        // in the message log. The account may follow the session to the other node, which
+        // would otherwise deliver those messages again.
+        step.write(StoreOperationWithEffects::new(
+            AccountStoreOperation::AwaitConfirmations,
+        ));
+        step.next_effects().push(AccountEffect::Suspended(id));
     }
 
     /// Whether the account exists, either in the store or as an anonymous login.

@@ -135,7 +135,7 @@ impl Account {
     /// The approximate number of unread messages: the offline ones, plus the longest queue of a disconnected session.
     ///
     /// The queues are not summed, because sessions mostly have the same messages.
-    fn unread_count(&self) -> u64 {
+    pub(super) fn unread_count(&self) -> u64 {
         let quiet = &self.owed.quiet;
         let detached = self.sessions.iter().filter(|session| session.is_detached());
         let unread = |session: &AccountSession| {

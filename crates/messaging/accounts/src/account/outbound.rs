@@ -193,8 +193,11 @@ impl Account {
             }
             let ingress = StanzaDedupId::of_presence(session.0, self.ingress.next_id());
             let from = stanza.from.clone();
-let presence = AccountEffect::SendSessionPresence(stanza, ingress); step.next_effects().push(presence);
-if let Some(from) = &from { self.follow_room(from, to, is_available, cx, step); }
+            let presence = AccountEffect::SendSessionPresence(stanza, ingress);
+            step.next_effects().push(presence);
+            if let Some(from) = &from {
+                self.follow_room(from, to, is_available, cx, step);
+            }
         } else {
             self.route_or_receive(stanza, to, cx, step);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use rookery_archive::followers::UnreadPage;
 use rookery_extension::IqAnswerWithActions;
 use rookery_storage::message_log::{AppendOutcome, MessageRow};
 use rookery_storage::{RecordUpdateOutcome, StoreError};
@@ -15,6 +16,7 @@ pub struct StoreJobResults {
     /// The result of each append to the message log, in order and consumed from the front. Empty if the write failed.
     pub appended: std::vec::IntoIter<AppendOutcome>,
     pub(crate) page: Option<Result<Vec<MessageRow>, StoreError>>,
+    pub(crate) room_page: Option<Box<UnreadPage>>,
     pub(crate) log_summary: Option<Result<Box<MessageLogSummary>, StoreError>>,
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<RecordUpdateOutcome, StoreError>>,
@@ -80,6 +82,10 @@ impl StoreJobResults {
                 Some(outcome) => StoreOperationResult::Outcome(outcome),
                 None => StoreOperationResult::Failed,
             },
+            AccountStoreOperation::ReadRooms(_) => self
+                .room_page
+                .take()
+                .map_or(StoreOperationResult::Failed, StoreOperationResult::RoomPage),
             AccountStoreOperation::AwaitConfirmations => StoreOperationResult::Done,
             AccountStoreOperation::Read(_) => match self.page.take() {
                 Some(Ok(page)) => StoreOperationResult::Page(page),

@@ -47,6 +47,13 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        if let Some(phone) = self
+            .sessions
+            .get(key.id)
+            .filter(|_| self.is_phone(&key.jid, cx))
+        {
+            phone.follow_rooms(false, cx, step);
+        }
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
         };

@@ -15,11 +15,17 @@ impl Account {
     /// Reroutes, in order, the stanzas that a session could not deliver to its client.
     pub(super) fn reroute_all(
         &mut self,
-        returned: Vec<SessionDelivery>,
+        mut returned: Vec<SessionDelivery>,
         ended: Option<&AccountSession>,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        self.take_room_messages(
+            &mut returned,
+            ended.is_some_and(|it| !it.is_detached()),
+            cx,
+            step,
+        );
         // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
         let row = |delivery: &SessionDelivery| {

@@ -10,6 +10,7 @@ mod tests;
 
 use rookery_stanza::payload::carbon::PRIVATE;
 use rookery_stanza::payload::hint::ProcessingHint;
+use rookery_stanza::payload::mucsub::{self, EventNode};
 use rookery_stanza::{Jid, MessageType, PayloadName, Stanza, StanzaType, ns};
 
 /// Whether a message is classified for its sender's account or for its recipient's.
@@ -311,6 +312,12 @@ impl MessageClassification {
             return Self::NONE;
         };
         let marks = MessagePayloadFlags::of(stanza.names());
+        if marks.content == MessageContentKind::Other
+            && side == SenderOrRecipient::Recipient
+            && let Some((node, inner)) = mucsub::unwrap(stanza)
+        {
+            return Self::of_wrapped(node, &inner);
+        }
         let treatment = match kind {
             // Groupchat messages are never stored for the account (RFC 6121 §8.5.2). The room archives them
             // (XEP-0313 §6.1.2).
@@ -349,6 +356,24 @@ impl MessageClassification {
                 stored_until_delivered: false,
                 push: PushUrgency::No,
                 ..treatment
+            },
+        }
+    }
+
+    /// Classifies a MUC/Sub wrapper by the stanza inside.
+    fn of_wrapped(node: EventNode, inner: &Stanza) -> Self {
+        match node {
+            EventNode::Messages | EventNode::Subject => {
+                let (kind, marks) = (MessageType::Chat, MessagePayloadFlags::of(inner.names()));
+                Self {
+                    push: Self::of(inner, SenderOrRecipient::Recipient).push,
+                    ..Self::of_content(kind, &marks).with_hints(kind, &marks)
+                }
+            }
+            EventNode::Presence | EventNode::Participants => Self::NONE,
+            EventNode::Affiliations | EventNode::Subscribers | EventNode::Config => Self {
+                stored_until_delivered: true,
+                ..Self::NONE
             },
         }
     }

@@ -287,7 +287,9 @@ impl SessionActor {
             if let Some(managed) = &mut self.managed {
                 if is_iq_response(&stanza) {
                     managed.core.on_iq_response(&stanza);
-                } else if managed.room_push.observe(&stanza)
+                } else if managed
+                    .room_push
+                    .observe(&stanza, |domain| self.shared.homes.has_rooms(domain))
                     && managed.core.max() >= Some(DEFAULT_RESUME_TIMEOUT)
                 {
                     let config = self.shared.config.get();
@@ -399,7 +401,7 @@ impl SessionActor {
         mut batch: Vec<SessionDelivery>,
         ctx: &mut Context<Self>,
     ) {
-        self.drop_duplicates(&mut batch);
+        self.drop_duplicates(&mut batch, ctx);
         self.trace(false, &mut batch.iter().map(|it| &it.stanza));
         if self.is_in_transit() {
             return self.undelivered.extend(batch);

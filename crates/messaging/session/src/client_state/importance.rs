@@ -3,6 +3,7 @@
 use rookery_archive::MessageContentKind;
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
+use rookery_stanza::payload::mucsub::{self, EventNode};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{Jid, MessageType, PayloadName, PresenceType, Stanza, StanzaType, ns};
 
@@ -74,7 +75,11 @@ impl CsiStanzaUrgency {
             return Self::Latest(StanzaCoalescingKey::ChatState(from.clone(), kind));
         }
         let momentary = MessageContentKind::of(stanza.names()) == MessageContentKind::Ephemeral
-            || is_transient_carbon(stanza);
+            || is_transient_carbon(stanza)
+            || mucsub::unwrap(stanza).is_some_and(|(node, inner)| {
+                matches!(node, EventNode::Presence | EventNode::Participants)
+                    || is_chat_state(inner.names())
+            });
         if momentary { Self::Low } else { Self::High }
     }
 }

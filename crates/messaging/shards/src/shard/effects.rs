@@ -49,6 +49,7 @@ impl WorkerLocalAccounts {
             }
             // Close the account's sessions later, once their pending stanzas have been sent.
             AccountEffect::End(reason) => self.ending.push((account.clone(), reason)),
+            AccountEffect::StartRoomsTimer => self.start_rooms_timer(account),
             AccountEffect::Reload => self.mark_stale(account),
             AccountEffect::Expire(session) => {
                 self.sessions.expire(account, session, self.clock.now());

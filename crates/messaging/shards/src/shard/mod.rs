@@ -29,6 +29,7 @@ mod message;
 mod remote;
 mod removal;
 mod results;
+mod room_timers;
 mod sessions;
 mod slot;
 mod slots;
@@ -135,6 +136,7 @@ impl AccountWorkerActor {
             &mut self.local.dispatcher.follow_ups,
         );
         self.local.retry_confirmations();
+        self.local.expire_room_timers();
         for account in std::mem::take(&mut self.local.failed_loads) {
             self.local.resume_account(&account);
         }

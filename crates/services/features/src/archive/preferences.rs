@@ -4,8 +4,9 @@ use futures_util::FutureExt;
 use prost::Message;
 use rookery_archive::preferences::should_archive;
 use rookery_extension::{
-    AccountData, AccountView, ArchivingPolicy, FeatureAction, FeatureStateUpdate, IqAnswer,
-    IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, VirtualHost,
+    AccountData, AccountView, ArchivingPolicy, FeatureAction, FeatureStateMap, FeatureStateUpdate,
+    IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
+    VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
@@ -157,6 +158,13 @@ impl IqRequest for ArchivePreferencesRequest {
 }
 
 // === impl ArchivePreferencesPolicy ===
+
+/// Whether the user wants a subscribed room in the archive. A subscription counts as a roster item.
+pub(super) fn archives_room(room: &Jid, state: &FeatureStateMap) -> bool {
+    state
+        .get()
+        .is_none_or(|ArchivePreferences(preferences)| should_archive(preferences, room, || true))
+}
 
 impl ArchivingPolicy for ArchivePreferencesPolicy {
     fn should_archive(&self, contact: &Jid, host: &VirtualHost, account: AccountView<'_>) -> bool {

@@ -4,24 +4,31 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use rookery_archive::followers::{SubscribedArchives, Subscription};
 use rookery_archive::query::{ArchiveOwnerAndRequester, ArchiveQueryLimits};
 use rookery_archive::reader::{ArchiveReader, metadata};
 use rookery_extension::{
-    IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, ResultMessageStream,
+    FeatureStateMap, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
+    ResultMessageStream, RoomServices,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery, form};
-use rookery_stanza::{Condition, StanzaError, ns};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaError, ns};
+use rookery_storage::AccountDataStore;
 use rookery_storage::message_log::MessageLog;
+use rookery_storage::records::to_stanza_error;
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 
+use super::preferences::archives_room;
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
 use crate::FeatureDependencies;
+use crate::blocking::UserBlockList;
 
 /// Answers archive queries (XEP-0313 §4).
 pub(super) struct ArchiveQueryHandler {
     log: Arc<dyn MessageLog>,
+    store: Arc<dyn AccountDataStore>,
     settings: ReloadableSettings<ArchiveConfig>,
     clock: Clock,
     metrics: ArchiveQueryMetrics,
@@ -69,6 +76,7 @@ impl ArchiveQueryHandler {
         let metrics = &parts.metrics;
         Self {
             log: Arc::clone(&parts.log),
+            store: Arc::clone(&parts.store),
             settings: parts.archive.clone(),
             clock: parts.clock.clone(),
             metrics: ArchiveQueryMetrics {
@@ -102,9 +110,31 @@ impl ArchiveQueryHandler {
             self.clock.clone(),
             self.metrics.clone(),
         );
+        let (store, state) = (
+            Arc::clone(&self.store),
+            context.account.feature_state.clone(),
+        );
         IqAnswer::Results(ResultMessageStream::new(move |mut asker| async move {
             let began = clock.now();
+            let refused =
+                |_: &StanzaError| metrics.queries.of(ArchiveQueryOutcome::Refused).increment();
+            let subscriptions = subscriptions(&*store, &account, &state)
+                .await
+                .inspect_err(refused)?;
+            let is_blocked = &|jid: &Jid| {
+                state
+                    .get::<UserBlockList>()
+                    .is_some_and(|it| it.blocks(jid))
+            };
             let reader = ArchiveReader {
+                subscribed: subscriptions
+                    .as_ref()
+                    .map(|subscriptions| SubscribedArchives {
+                        log: &*log,
+                        account: &account,
+                        subscriptions,
+                        is_blocked,
+                    }),
                 log: &*log,
                 parties: ArchiveOwnerAndRequester {
                     archive: &account,
@@ -115,8 +145,7 @@ impl ArchiveQueryHandler {
             };
             let found = reader.answer(query).await;
             metrics.duration.observe(clock.now() - began);
-            let mut found = found
-                .inspect_err(|_| metrics.queries.of(ArchiveQueryOutcome::Refused).increment())?;
+            let mut found = found.inspect_err(refused)?;
             let messages = found.len();
             let sent = asker.send(&mut found).await;
             metrics.messages.add((messages - found.len()) as u64);
@@ -129,6 +158,26 @@ impl ArchiveQueryHandler {
             sent.map(|()| Some(found.finish().to_element()))
         }))
     }
+}
+
+/// Finds the subscriptions whose messages belong in the account's archive; `None` if it has never subscribed to a room.
+async fn subscriptions(
+    store: &dyn AccountDataStore,
+    account: &BareJid,
+    state: &FeatureStateMap,
+) -> Result<Option<Vec<Subscription>>, StanzaError> {
+    let Some(RoomServices(domains)) = state.get() else {
+        return Ok(None);
+    };
+    let mut found = Subscription::find(store, domains, account)
+        .await
+        .map_err(|it| to_stanza_error(&it))?;
+    let blocked = state.get::<UserBlockList>();
+    found.retain(|it| {
+        archives_room(it.room.as_jid(), state)
+            && blocked.is_none_or(|list| !list.blocks(it.room.as_jid()))
+    });
+    Ok(Some(found))
 }
 
 // === impl ArchiveMetadataHandler ===

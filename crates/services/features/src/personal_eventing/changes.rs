@@ -88,6 +88,8 @@ pub(super) async fn apply_changes(
                     writes.push(kept.chats.clear());
                 }
                 let (items, gone) = change.items();
+                let left = gone.iter().filter_map(|id| Jid::parse(id).ok());
+                after.extend(left.map(FeatureAction::UnfollowRoom));
                 let items = items.iter().map(|item| (&*item.id, item.payload.as_ref()));
                 for (chat, bookmark) in items.chain(gone.into_iter().map(|id| (id, None))) {
                     writes.extend(kept.chats.change(chat, bookmark));

@@ -15,6 +15,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormType};
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Condition, Jid, MessageType, StanzaError, StanzaErrorType, StanzaType};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordUpdate, AccountRecordWrite};
@@ -394,23 +395,37 @@ impl PushNotifier {
 
 impl UndeliveredMessageHandler for PushNotifier {
     /// Sends each offline device one push notification, about the newest message for that device. A
-    /// groupchat message is pushed only to a device whose session has joined the room.
+    /// groupchat message to a full JID is pushed only to that device.
     fn on_messages_waiting(
         &self,
         messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         self.notify(account, |device| {
-            let message = messages.iter().rfind(|UndeliveredMessage { stanza, .. }| {
+            messages.iter().rev().find_map(|message| {
+                let stanza = &mucsub::content(message.stanza);
                 let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
-                    || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
-                is_for_device
+                    || stanza
+                        .to
+                        .as_ref()
+                        .is_some_and(|to| to.is_bare() || device.has_session(to));
+                let is_due = is_for_device
                     && MessageClassification::of(stanza, SenderOrRecipient::Recipient).push
                         != PushUrgency::No
-                    && chat_notifications::allows_push(stanza, account)
-            })?;
-            Some(summary(*message, &self.settings.get().push))
+                    && chat_notifications::allows_push(stanza, account);
+                is_due.then(|| {
+                    summary(
+                        UndeliveredMessage { stanza, ..*message },
+                        &self.settings.get().push,
+                    )
+                })
+            })
         })
+    }
+
+    fn can_wake(&self, device: &Jid, account: AccountView<'_>) -> bool {
+        let services = account.feature_state.get::<EnabledPushServices>();
+        services.is_some_and(|all| all.iter().any(|(_, it)| it.has_session(device)))
     }
 
     /// Wakes a device by push after its session expired without being resumed, so that it logs in and rejoins its

@@ -50,7 +50,14 @@ impl Account {
         let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;
         let state = message.to_record();
-        Some((state.into(), session.unconfirmed.iter().collect()))
+        Some((
+            state.into(),
+            session
+                .unconfirmed
+                .iter()
+                .chain(self.unconfirmed_room_messages(id))
+                .collect(),
+        ))
     }
 
     /// Whether deliveries to a session are paused because it is moving to another node.
@@ -87,10 +94,12 @@ impl Account {
             let SessionRegistration {
                 key,
                 state,
-                unconfirmed,
-                confirmed: some,
+                mut unconfirmed,
+                confirmed: mut some,
                 is_suspended,
             } = registration;
+            self.register_room_messages(key.id, &mut unconfirmed);
+            self.confirm_room_messages(key.id, &mut some, step);
             confirmed.extend(some);
             registered.push(key.id);
             if self.sessions.get(key.id).is_none() {

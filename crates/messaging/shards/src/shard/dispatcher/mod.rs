@@ -103,6 +103,7 @@ impl StanzaDispatcher {
             | AccountEffect::Return(..)
             | AccountEffect::End(_)
             | AccountEffect::Reload
+            | AccountEffect::StartRoomsTimer
             | AccountEffect::Expire(_)
             | AccountEffect::State(..)
             | AccountEffect::Suspended(_)

@@ -83,6 +83,7 @@ impl AccountToNodeRouter<'_> {
             | AccountInput::Expired(_)
             | AccountInput::RepeatPresence(_)
             | AccountInput::GroupsChanged
+            | AccountInput::RoomsTimerExpired
             | AccountInput::SessionsLost(_) => return,
         };
         let message = PeerMessage::FromSession(session, from_session);

@@ -114,7 +114,11 @@ impl ShardClusterState {
             }
             let slot = slots.of(&released.session.jid.bare());
             slot.is_none_or(|slot| {
-                !slot.home.account.is_idle() || !slot.is_persisting_confirmations()
+                let stores_positions = slot.home.account.has_subscribed()
+                    && slot.home.scheduler.is_busy()
+                    && now < released.until;
+                !stores_positions
+                    && (!slot.home.account.is_idle() || !slot.is_persisting_confirmations())
             })
         };
         for released in self.released.extract_if(.., is_noted) {

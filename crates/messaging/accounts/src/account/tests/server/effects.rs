@@ -239,6 +239,7 @@ impl TestServer {
             AccountEffect::Unreadable => panic!("everything stored can be read"),
             AccountEffect::ArchiveCopyLost(_) => self.uncopied += 1,
             AccountEffect::Bound(session, answer) => self.answer_bind(session, answer),
+            AccountEffect::StartRoomsTimer => self.transcript.push("rooms timer".to_owned()),
             AccountEffect::Reload => self.transcript.push("reloaded".to_owned()),
             AccountEffect::Close(session, why) => {
                 self.transcript.push(format!("{}: {why:?}", session.0));

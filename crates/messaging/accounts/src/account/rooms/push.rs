@@ -1,0 +1,194 @@
+//! Reports the messages of followed rooms for push notifications (XEP-0357) and to the hooks.
+
+use rookery_delivery::{HookEvent, ReportedMessage, SessionDelivery};
+use rookery_extension::{AccountSessionsView, AccountView, SessionView, UndeliveredMessage};
+use rookery_stanza::payload::mucsub;
+use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, follow_request};
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{Jid, Stanza, StoredMessageId};
+
+use super::ReceivedUpdate;
+use super::feed::{LoggedMessage, can_be_fed};
+use crate::account::effect::AccountInputOutcome;
+use crate::account::notifications::is_quiet;
+use crate::account::session::AccountSession;
+use crate::account::sessions::AccountSessions;
+use crate::account::{Account, AccountInputContext};
+
+/// The account's sessions as push must see them for an update.
+#[derive(Debug)]
+struct FollowerSessions<'a> {
+    sessions: &'a AccountSessions,
+    update: &'a RoomUpdate,
+}
+
+impl AccountSessionsView for FollowerSessions<'_> {
+    /// A detached session in the room asks for its own notification, so it counts as connected.
+    fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>)) {
+        for mut session in self.sessions.iter().map(AccountSession::view) {
+            session.is_connected |= self
+                .update
+                .joined
+                .iter()
+                .any(|it| session.jid.resource() == Some(it));
+            look(session);
+        }
+    }
+
+    fn nickname_in(&self, _: &Jid) -> Option<&str> {
+        self.update.nick.as_deref()
+    }
+}
+
+impl Account {
+    /// Wakes a phone that is not in the room.
+    pub(super) fn wake_phone(
+        &mut self,
+        phone: &Jid,
+        update: &ReceivedUpdate,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if !self.is_phone(phone, cx) {
+            return step
+                .next_effects()
+                .route(follow_request(phone, &update.room, false));
+        }
+        let is_due = |it: &&Stanza| {
+            is_news(it, &update.header)
+                && self.is_unseen_in_room(it, cx)
+                && self.still_passes_filters(it, cx)
+        };
+        let messages: Vec<_> = update.stanzas.iter().filter(is_due).collect();
+        self.push_room_messages(&messages, &update.header, messages.len() as u64, cx, step);
+    }
+
+    /// Notifies a subscriber's devices of new messages, unless the user is active on one.
+    pub(super) fn notify_subscriber(
+        &mut self,
+        update: &ReceivedUpdate,
+        messages: &[LoggedMessage],
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let position = self.rooms.get_or_insert_default().room(&update.room);
+        if update.header.nick.is_some() {
+            position.nick.clone_from(&update.header.nick);
+        }
+        let known = position.newest;
+        position.newest = known.max(messages.last().map_or(0, |it| it.row.order()));
+        if self.has_active_reader(cx) {
+            return;
+        }
+        let new = messages
+            .iter()
+            .filter(|it| it.row.order() > known)
+            .filter_map(|it| it.stanza.as_ref());
+        let new: Vec<_> = new
+            .filter(|it| is_news(it, &update.header) && self.is_unseen_in_room(it, cx))
+            .collect();
+        if cx.env.hooks.wants_events() && !self.sessions.iter().any(AccountSession::takes_messages)
+        {
+            for &message in &new {
+                step.report(HookEvent::OfflineMessage(ReportedMessage {
+                    stanza: message.clone(),
+                    row: StanzaId::row_of_room(message),
+                    ingress: None,
+                }));
+            }
+        }
+        let rooms = self.rooms.get_or_insert_default();
+        rooms.unread += new.len() as u64;
+        let unread = rooms.unread;
+        self.push_room_messages(&new, &update.header, unread, cx, step);
+    }
+
+    /// Takes the rooms' messages out of a session's unconfirmed deliveries. They stay unread in the rooms' logs. If the
+    /// client was connected until now, its device has not been notified of them yet.
+    pub(in crate::account) fn take_room_messages(
+        &mut self,
+        deliveries: &mut Vec<SessionDelivery>,
+        was_connected: bool,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let room_of = |it: &SessionDelivery| {
+            Some(
+                it.recovery
+                    .row()
+                    .and_then(StoredMessageId::room_position)?
+                    .0,
+            )
+        };
+        let mut taken: Vec<_> = deliveries
+            .extract_if(.., |it| room_of(it).is_some())
+            .collect();
+        if !was_connected || taken.is_empty() || self.has_active_reader(cx) {
+            return;
+        }
+        taken.sort_by_key(room_of);
+        for of_room in taken.chunk_by(|one, other| room_of(one) == room_of(other)) {
+            let position = || self.rooms.as_ref()?.rooms.get(&room_of(of_room.first()?)?);
+            let header = RoomUpdate {
+                nick: position().and_then(|it| it.nick.clone()),
+                ..RoomUpdate::new(RoomUpdateKind::Wake)
+            };
+            let messages: Vec<_> = of_room
+                .iter()
+                .map(|it| mucsub::content(&it.stanza))
+                .collect();
+            let messages: Vec<_> = messages.iter().filter(|it| is_news(it, &header)).collect();
+            self.push_room_messages(&messages, &header, messages.len() as u64, cx, step);
+        }
+    }
+
+    fn has_active_reader(&self, cx: &AccountInputContext<'_>) -> bool {
+        self.sessions
+            .iter()
+            .any(|it| can_be_fed(it) && it.is_attended(cx))
+    }
+
+    fn push_room_messages(
+        &mut self,
+        messages: &[&Stanza],
+        update: &RoomUpdate,
+        unread: u64,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if messages.is_empty() {
+            return;
+        }
+        let count = self.unread_count().saturating_add(unread);
+        let waiting: Vec<_> = messages
+            .iter()
+            .map(|stanza| UndeliveredMessage { stanza, count })
+            .collect();
+        let sessions = &FollowerSessions {
+            sessions: &self.sessions,
+            update,
+        };
+        let actions = cx.env.features.on_messages_waiting(
+            &waiting,
+            AccountView {
+                sessions,
+                ..self.view(cx)
+            },
+        );
+        if cx.env.hooks.wants_events() {
+            let reported: Vec<_> = messages
+                .iter()
+                .map(|it| (*it, StanzaId::row_of_room(it)))
+                .collect();
+            self.report_for_push(&reported, !actions.is_empty(), step);
+        }
+        self.run_orders(actions, None, cx, step);
+    }
+}
+
+/// Whether a message has readable content from another user.
+fn is_news(message: &Stanza, update: &RoomUpdate) -> bool {
+    let is_own = update.nick.is_some()
+        && update.nick.as_deref() == message.from.as_ref().and_then(Jid::resource);
+    !is_own && !is_quiet(message)
+}

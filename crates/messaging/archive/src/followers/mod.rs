@@ -1,0 +1,124 @@
+//! A subscriber's access to the logs of rooms (`docs/architecture/followers.md`).
+
+mod merged;
+mod record;
+mod unread;
+
+use futures_util::future::try_join_all;
+use rookery_stanza::payload::mucsub::{EventNode, EventNodes};
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
+use rookery_storage::message_log::{ArchiveFilter, ArchiveRange, MessageRow};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{AccountDataStore, StoreError, removal};
+
+pub use merged::SubscribedArchives;
+pub use record::{FollowerRecord, PhoneRecord, RoomPositionRecord};
+pub use unread::{RoomsToRead, UnreadPage, UnreadQuery};
+
+/// An account's subscription to the messages or subjects of one room.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    /// The room's address.
+    pub room: BareJid,
+    /// The subscriber's nickname.
+    pub nick: String,
+    /// The subscribed nodes.
+    pub nodes: EventNodes,
+    /// The subscriber gets the messages above this sort key.
+    pub since: u64,
+}
+
+/// Finds the rooms at `domains` that an account follows, sorted by address.
+///
+/// # Errors
+/// The store fails.
+pub async fn followed_rooms(
+    store: &dyn AccountDataStore,
+    domains: &[String],
+    account: &BareJid,
+) -> Result<Vec<(BareJid, FollowerRecord)>, StoreError> {
+    let terms = vec![removal::account_search_term(account)];
+    let mut found = store
+        .find_in_domains(domains, FollowerRecord::KIND, terms)
+        .await?;
+    // The store matches by prefix.
+    found.retain(|(_, record)| record.name == account.as_str());
+    found.sort_by(|(one, _), (other, _)| one.cmp(other));
+    found
+        .into_iter()
+        .map(|(room, it)| Ok((room, FollowerRecord::from_record(&it.value)?)))
+        .collect()
+}
+
+/// Identifies a room in [`StoredMessageId::of_room_position`], by FNV-1a. Saved sessions contain it.
+pub fn room_key(room: &BareJid) -> u64 {
+    let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    room.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, add)
+}
+
+impl Subscription {
+    /// Finds an account's subscriptions at `domains`.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn find(
+        store: &dyn AccountDataStore,
+        domains: &[String],
+        account: &BareJid,
+    ) -> Result<Vec<Self>, StoreError> {
+        let rooms = followed_rooms(store, domains, account).await?.into_iter();
+        Ok(rooms
+            .filter_map(|(room, record)| Self::of(room, record))
+            .collect())
+    }
+
+    /// Reads an account's subscriptions to a few rooms.
+    async fn read(
+        store: &dyn AccountDataStore,
+        rooms: Vec<BareJid>,
+        account: &BareJid,
+    ) -> Result<Vec<Self>, StoreError> {
+        let read = |room| async move {
+            let stored = store
+                .read_data(&room, FollowerRecord::KIND, Some(account.as_str()))
+                .await?;
+            let record = stored
+                .first()
+                .map(|it| FollowerRecord::from_record(&it.value));
+            Ok::<_, StoreError>(record.transpose()?.and_then(|it| Self::of(room, it)))
+        };
+        Ok(try_join_all(rooms.into_iter().map(read))
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    fn of(room: BareJid, record: FollowerRecord) -> Option<Self> {
+        Some(Self {
+            room,
+            nodes: EventNodes(record.nodes?).logged()?,
+            nick: record.nick,
+            since: record.since,
+        })
+    }
+
+    /// The subscriber's part of the room's log above a sort key.
+    fn range_after(&self, order: u64) -> ArchiveRange {
+        ArchiveRange {
+            owner: self.room.clone(),
+            filter: ArchiveFilter::default(),
+            after: Some(StoredMessageId::from_halves(
+                order.max(self.since),
+                u64::MAX,
+            )),
+            before: None,
+        }
+    }
+
+    /// Parses a message of the room's log, if its node is subscribed.
+    pub fn message(&self, row: &MessageRow) -> Option<Stanza> {
+        row.to_room_message(&self.room)
+            .filter(|it| self.nodes.contains(EventNode::of_message(it)))
+    }
+}

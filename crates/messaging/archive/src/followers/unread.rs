@@ -1,0 +1,114 @@
+//! Reads the messages that a subscriber has missed from the logs of its rooms.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join;
+use rookery_stanza::BareJid;
+use rookery_storage::message_log::{ArchivePageDirection, MergedPage};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{AccountDataStore, StoreAndMessageLog, StoreError};
+
+use super::{RoomPositionRecord, Subscription, room_key};
+
+/// Beyond this many rooms, one search for the subscriptions is cheaper than reading each.
+const MAX_SINGLE_READS: usize = 16;
+
+/// The rooms that may have unread messages.
+#[derive(Clone, Debug, Default)]
+pub enum RoomsToRead {
+    /// All subscribed rooms. The stored positions are read too.
+    #[default]
+    All,
+    /// These rooms.
+    Some(BTreeSet<BareJid>),
+}
+
+/// A request for the oldest messages that a session has not been sent.
+#[derive(Clone, Debug, Default)]
+pub struct UnreadQuery {
+    /// The MUC domains at which the account has subscribed.
+    pub domains: Vec<String>,
+    /// The rooms to read.
+    pub rooms: RoomsToRead,
+    /// The session's own positions, by [`room_key`].
+    pub sent: BTreeMap<u64, u64>,
+    /// The account's positions, which apply in the other rooms. They may be ahead of the stored ones.
+    pub confirmed: BTreeMap<u64, u64>,
+    /// Maximum number of messages.
+    pub limit: usize,
+    /// The page ends once the messages reach this size.
+    pub bytes: usize,
+}
+
+/// The answer to an [`UnreadQuery`].
+#[derive(Debug)]
+pub struct UnreadPage {
+    /// The subscriptions to the requested rooms. Each is one range of `messages`.
+    pub subscriptions: Vec<Subscription>,
+    /// The stored positions, if all rooms were requested.
+    pub stored: Option<BTreeMap<BareJid, u64>>,
+    /// The messages, oldest first.
+    pub messages: MergedPage,
+}
+
+impl UnreadQuery {
+    /// Reads the account's subscriptions, and then a page of their rooms' logs.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn run(
+        &self,
+        entities: &StoreAndMessageLog,
+        account: &BareJid,
+    ) -> Result<UnreadPage, StoreError> {
+        let store = &*entities.store;
+        let all = || Subscription::find(store, &self.domains, account);
+        let (subscriptions, stored) = match &self.rooms {
+            RoomsToRead::All => {
+                let (found, stored) = try_join(all(), stored_positions(store, account)).await?;
+                (found, Some(stored))
+            }
+            RoomsToRead::Some(rooms) if rooms.len() > MAX_SINGLE_READS => {
+                let mut found = all().await?;
+                found.retain(|it| rooms.contains(&it.room));
+                (found, None)
+            }
+            RoomsToRead::Some(rooms) => (
+                Subscription::read(store, rooms.iter().cloned().collect(), account).await?,
+                None,
+            ),
+        };
+        let range = |it: &Subscription| {
+            let (key, stored) = (
+                room_key(&it.room),
+                stored.as_ref().and_then(|all| all.get(&it.room)),
+            );
+            let position = self.sent.get(&key).or(self.confirmed.get(&key).max(stored));
+            it.range_after(position.copied().unwrap_or_default())
+        };
+        let ranges: Vec<_> = subscriptions.iter().map(range).collect();
+        let end = ArchivePageDirection::Oldest;
+        let messages =
+            MergedPage::read(&*entities.log, &ranges, end, self.limit, self.bytes).await?;
+        Ok(UnreadPage {
+            subscriptions,
+            stored,
+            messages,
+        })
+    }
+}
+
+async fn stored_positions(
+    store: &dyn AccountDataStore,
+    account: &BareJid,
+) -> Result<BTreeMap<BareJid, u64>, StoreError> {
+    let mut positions = BTreeMap::new();
+    for record in store
+        .read_data(account, RoomPositionRecord::KIND, None)
+        .await?
+    {
+        let position = RoomPositionRecord::from_record(&record.value)?;
+        positions.insert(BareJid::from_prepared(&record.name), position.confirmed);
+    }
+    Ok(positions)
+}
