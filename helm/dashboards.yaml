@@ -200,6 +200,14 @@ overview:
         queries:
           p50: histogram_quantile(0.5, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
           p99: histogram_quantile(0.99, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
+      - title: Room followers
+        question: Do rooms keep up with their subscribers and absent phones?
+        unit: short
+        queries:
+          updates/s: sum(rate(rookery_muc_follower_updates_total[$__rate_interval]))
+          queued messages: sum(rookery_muc_follower_queue_messages)
+          messages without push/s: sum(rate(rookery_muc_follower_skipped_messages_total[$__rate_interval]))
+          refused followers/s: sum(rate(rookery_muc_followers_refused_total[$__rate_interval]))
       - title: Room load time (p99)
         question: How long does it take to load a room from the store, after a restart or a move to another node?
         unit: s

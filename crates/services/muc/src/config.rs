@@ -20,6 +20,10 @@ pub struct MucConfig {
     pub max_occupants: usize,
     /// Maximum number of affiliations per room: members, admins, owners and banned users.
     pub max_affiliations: usize,
+    /// Maximum number of followers per room: MUC/Sub subscribers, and users whose phones the room wakes by push.
+    pub max_followers: usize,
+    /// Days for which a room wakes a phone by push (XEP-0357) after its session has ended, unless the phone has left the room.
+    pub push_days: u16,
     /// Average messages per second that an occupant may send to a room, with bursts of ten times as many.
     /// 0 is no limit.
     pub messages_per_second: u32,
@@ -63,6 +67,7 @@ impl MucConfig {
         let limits = [
             ("max_occupants", self.max_occupants),
             ("max_affiliations", self.max_affiliations),
+            ("max_followers", self.max_followers),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
         if let Some((key, _)) = none {
@@ -82,6 +87,8 @@ impl Default for MucConfig {
             create: RoomCreationPolicy::default(),
             max_occupants: 10_000,
             max_affiliations: 20_000,
+            max_followers: 20_000,
+            push_days: 30,
             messages_per_second: 0,
             archive_max_age_days: 0,
             keep_messages_of_deleted_accounts: false,

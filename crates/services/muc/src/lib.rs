@@ -17,7 +17,10 @@ mod service;
 
 pub use affiliation::{Affiliation, Role};
 pub use config::{MucConfig, MucConfigError, RoomCreationPolicy};
-pub use service::{MucDependencies, MucService, RoomAdminError, RoomMembership, rooms_of};
+pub use room::RoomFollower;
+pub use service::{
+    MucDependencies, MucService, RoomAdminError, RoomMembership, pending_room_messages, rooms_of,
+};
 
 /// Maximum total size of the history sent on a join, or of one archive page, in bytes. A single
 /// larger message is still sent.

@@ -10,6 +10,10 @@ pub(crate) struct MucMetrics {
     pub(crate) recipients: CountHistogram,
     pub(crate) load_duration: Histogram,
     pub(crate) failed_writes: Counter,
+    pub(crate) follower_updates: Counter,
+    pub(crate) queued_messages: Gauge,
+    pub(crate) skipped_messages: Counter,
+    pub(crate) refused_followers: Counter,
 }
 
 /// The amounts that one room adds to the room and occupant gauges. Dropping this value subtracts
@@ -36,6 +40,22 @@ impl MucMetrics {
             load_duration: registry.histogram(
                 "muc_load_duration_seconds",
                 "Time to load a room from the store.",
+            ),
+            follower_updates: registry.counter(
+                "muc_follower_updates_total",
+                "Updates that rooms have sent to subscribers and absent phones.",
+            ),
+            queued_messages: registry.gauge(
+                "muc_follower_queue_messages",
+                "Room messages that wait to be sent to followers.",
+            ),
+            skipped_messages: registry.counter(
+                "muc_follower_skipped_messages_total",
+                "Room messages that caused no push, because the followers' queue was full.",
+            ),
+            refused_followers: registry.counter(
+                "muc_followers_refused_total",
+                "Subscribers and phones that were refused at `muc.max_followers`.",
             ),
             failed_writes: registry.counter(
                 "muc_failed_writes_total",

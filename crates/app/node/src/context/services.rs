@@ -121,6 +121,9 @@ impl NodeContext {
             secret.to_vec(),
             self.webhooks.hooks(),
         );
+        let rooms = self.built_in.rooms.clone();
+        let expiry = async move { rooms.expire_phones().await };
+        self.scopes.node.spawn("expire phones", expiry)?;
         let finder = rooms::RoomAdmin(self.built_in.rooms.clone());
         self.webhooks.set_occupant_finder(Box::new(finder));
         relay::open_pass(self, &environment);

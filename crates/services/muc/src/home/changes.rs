@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, Jid, MessageType, PresenceType, StanzaType};
 use rookery_storage::AccountRecordWrite::{Put, Remove};
 
 use super::{LoadedRoom, RoomWritesAndActions};
+use crate::room::followers::creates_room;
 use crate::room::record::{AffiliationRecord, OccupantRecord, RoomConfigRecord};
 use crate::room::{Room, RoomEffect};
 
@@ -22,7 +23,9 @@ impl LoadedRoom {
         });
         let mut step = self.handle(stanza.clone(), ingress, now);
         if step.puts(RoomConfigRecord::KIND) {
-            let created = newcomer.map(|owner| RoomChange::Created(owner.bare()));
+            let created = newcomer
+                .or(stanza.from.as_ref().filter(|_| creates_room(stanza)))
+                .map(|owner| RoomChange::Created(Some(owner.bare())));
             step.changes.push(created.unwrap_or(RoomChange::Configured));
         }
         step.list_changes(&self.room);

@@ -7,10 +7,11 @@
 //! The timestamps (`room_time`) are unix milliseconds, made strictly increasing.
 
 mod changes;
+mod effects;
+mod publishing;
 
 use rookery_delivery::RoomChange;
 use rookery_homes::ActorInputOutcome as _;
-use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
 
@@ -19,6 +20,7 @@ use crate::room::{
     DeletedAuthor, HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest,
     Room, RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
+pub(crate) use publishing::FollowerOutput;
 
 /// Maximum lead of a room's stanza timestamps over the clock, in milliseconds. A burst of stanzas causes such a lead,
 /// because each stanza gets a timestamp at least 1 ms after the previous one.
@@ -48,6 +50,7 @@ pub(crate) struct LoadedRoom {
     remote_progress: RoomDeliveryProgress,
     /// Number of messages archived since the room last stored its delivery progress.
     messages_since_checkpoint: usize,
+    publishing: publishing::PublishingState,
 }
 
 /// The store writes that a room must make for one stanza or other event, and the actions to perform
@@ -116,6 +119,7 @@ pub(crate) enum RoomActionAfterWrite {
     Erase(Box<MessageErasureRequest>),
     EraseDeleted(DeletedAuthor),
     CheckSession(Jid),
+    Followers(FollowerOutput),
 }
 
 // === impl RoomWritesAndActions ===
@@ -167,6 +171,7 @@ impl LoadedRoom {
             remote_progress: RoomDeliveryProgress::new(room.checkpoint.remote_settled_until),
             holder,
             messages_since_checkpoint: 0,
+            publishing: publishing::PublishingState::default(),
             room,
             is_new,
             room_time: 0,
@@ -193,10 +198,13 @@ impl LoadedRoom {
             room_time: room
                 .latest_join_time()
                 .max(said)
+                .max(StoredMessageId::from_halves(room.latest_subscription(), 0).time())
+                .max(newest.map_or(0, StoredMessageId::time))
                 .max(room.checkpoint.settled_until),
             newest_sent: newest,
             ..Self::new(room, false, holder)
         };
+        home.publishing.newest = newest.map_or(0, StoredMessageId::order);
         if let Some(destruction) = home.room.finish_destruction() {
             let step = home.wrap_step(destruction);
             return (home, vec![step]);
@@ -204,13 +212,18 @@ impl LoadedRoom {
         // First record in the store that this cluster node hosts the room. If the room moves again, its next node waits
         // for this one to unload it, instead of resending stanzas that are still in flight.
         let mut claim = RoomWritesAndActions::default();
-        if home.room.occupants() > 0 && !home.holds_checkpoint() {
+        if home.room.tracks_progress() && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
             claim.ends_batch = true;
         }
-        let forgotten = home
+        let mut forgotten = home
             .room
             .remove_deleted_accounts(newest.map_or(0, StoredMessageId::time));
+        home.room.remove_former_followers(&mut forgotten);
+        if forgotten.destroys {
+            let step = home.wrap_step(forgotten);
+            return (home, vec![step]);
+        }
         let mut steps = vec![claim, home.wrap_step(forgotten)];
         steps.extend(home.remove_lost_clients(gone));
         let entered = home.room.replay_joins(unsettled_after);
@@ -224,12 +237,14 @@ impl LoadedRoom {
 
     /// Whether the room has sent stanzas whose delivery is not yet recorded in the store.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
+        self.holds_checkpoint()
+            && (self.room.is_publishing
+                || self.room.checkpoint.settled_until != self.progress.sent_until())
     }
 
-    /// Whether the room has occupants and is recorded as hosted by this cluster node.
+    /// Whether the room tracks its progress and is recorded as hosted by this cluster node.
     pub(crate) fn holds_checkpoint(&self) -> bool {
-        self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
+        self.room.tracks_progress() && self.room.checkpoint.holder == self.holder
     }
 
     /// Whether all stanzas that the room has sent have been delivered.
@@ -241,12 +256,15 @@ impl LoadedRoom {
     ///
     /// With `is_last`, it also records that this node no longer hosts the room, so the next node need not wait for it.
     pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomWritesAndActions {
-        self.messages_since_checkpoint = 0;
+        let is_quiet = std::mem::take(&mut self.messages_since_checkpoint) == 0;
         let (settled_until, mut step) = (
             self.progress.settled_until(),
             RoomWritesAndActions::default(),
         );
         let remote_settled_until = self.remote_progress.settled_until();
+        if is_quiet || is_last {
+            self.end_publishing(&mut step);
+        }
         if self.holds_checkpoint()
             && (is_last || settled_until != self.room.checkpoint.settled_until)
         {
@@ -307,6 +325,9 @@ impl LoadedRoom {
     /// Converts the output of the `Room` state machine into store writes and actions. Periodically adds a write that
     /// records up to when the room's stanzas were delivered.
     pub(crate) fn wrap_step(&mut self, decided: RoomInputOutcome) -> RoomWritesAndActions {
+        if decided.append.is_some() {
+            self.begin_publishing();
+        }
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
             ingress: None,
@@ -328,7 +349,7 @@ impl LoadedRoom {
         // Before sending anything, record in the store that this node hosts the room. If the room
         // moves, the new node then waits for this node to unload it.
         if (step.has_writes() || step.sends())
-            && self.room.occupants() > 0
+            && self.room.tracks_progress()
             && !self.holds_checkpoint()
         {
             self.write_checkpoint(self.holder, &mut step);
@@ -384,6 +405,7 @@ impl LoadedRoom {
         now: u64,
     ) -> (Vec<RoomActionAfterWrite>, RoomInFlight) {
         let mut out = Vec::new();
+        self.publishing.unwritten -= usize::from(step.awaits_row);
         for effect in step.effects {
             self.apply_effect(effect, step.row, now, &mut out);
         }
@@ -408,72 +430,6 @@ impl LoadedRoom {
         }
         let effects = steps.into_iter().map(|step| self.perform(step, now).0);
         effects.flatten().collect()
-    }
-
-    fn apply_effect(
-        &mut self,
-        effect: RoomEffect,
-        row: Option<StoredMessageId>,
-        now: u64,
-        out: &mut Vec<RoomActionAfterWrite>,
-    ) {
-        match effect {
-            RoomEffect::Send(stanza) => out.push(RoomActionAfterWrite::One(stanza)),
-            RoomEffect::FanOut(stanza, to) => out.push(RoomActionAfterWrite::Many(stanza, to)),
-            RoomEffect::Reflect {
-                mut stanza,
-                mut to,
-                mut is_history,
-            } => {
-                if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // The sender's cluster node has resent this message after a crash, and the occupants already have
-                    // it. Echo it only to the sender, whose node keeps resending it until it sees the echo.
-                    (to, is_history) = (
-                        self.room.senders_awaiting_reflection(&stanza, row.time()),
-                        false,
-                    );
-                    if to.is_empty() {
-                        return;
-                    }
-                }
-                if let Some(row) = row {
-                    StanzaId::add(&mut stanza, row, self.room.jid());
-                }
-                if is_history {
-                    self.room.add_to_history(stanza.clone(), now);
-                }
-                out.push(RoomActionAfterWrite::Many(stanza, to));
-            }
-            RoomEffect::NotifyAbsent(mut stanza, to) => {
-                if let Some(row) = row {
-                    StanzaId::add(&mut stanza, row, self.room.jid());
-                }
-                out.push(RoomActionAfterWrite::Many(
-                    self.room.mention_notification(&stanza, now),
-                    to,
-                ));
-            }
-            RoomEffect::History(to, wanted) => {
-                let earlier = self.room.history_for_join(wanted).into_iter();
-                out.extend(
-                    earlier.map(|stanza| RoomActionAfterWrite::One(stanza.with_to(to.clone()))),
-                );
-            }
-            RoomEffect::Archive { request, sees_jids } => {
-                out.push(RoomActionAfterWrite::Archive(request, sees_jids));
-            }
-            RoomEffect::Moderate(retraction, moderation) => {
-                out.push(RoomActionAfterWrite::Moderate(retraction, moderation));
-            }
-            RoomEffect::Erase(erasure) => out.push(RoomActionAfterWrite::Erase(erasure)),
-            RoomEffect::EraseDeleted(author) => {
-                self.room.remove_history_of(&author);
-                out.push(RoomActionAfterWrite::EraseDeleted(author));
-            }
-            RoomEffect::CheckSession(client) => {
-                out.push(RoomActionAfterWrite::CheckSession(client));
-            }
-        }
     }
 }
 

@@ -26,7 +26,9 @@ impl Room {
         // Add no-store and no-copy hints, or the recipients' servers would archive, carbon-copy and push this notice.
         let notice = Stanza::message(MessageType::Normal)
             .with_from(self.jid.to_jid())
-            .with_payload(user(item))
+            .with_payload(user(item));
+        self.publish_affiliation(account, &notice, step);
+        let notice = notice
             .with_payload(ProcessingHint::NoStore.to_element())
             .with_payload(ProcessingHint::NoCopy.to_element());
         let clients = self.occupants.clients();

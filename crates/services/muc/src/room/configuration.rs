@@ -1,6 +1,7 @@
 //! XEP-0045 §10.1, §10.2 and §10.9: owners create, configure and destroy a room.
 
 use rookery_stanza::payload::data_form::{DataForm, FormType};
+use rookery_stanza::payload::mucsub::EventNode;
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError};
 use rookery_storage::SearchTerm;
 use rookery_xml::Element;
@@ -98,6 +99,7 @@ impl Room {
         if !was_locked {
             self.announce_settings(&before, step);
         }
+        self.remove_former_followers(step);
         Ok(())
     }
 
@@ -217,7 +219,9 @@ impl Room {
             .iter()
             .fold(x, |x, code| x.with_child(status_element(*code)));
         let message = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
-        step.fan_out(message.with_payload(x), self.occupants.client_jids());
+        let message = message.with_payload(x);
+        step.publish(self.event(EventNode::Config, |_| true, || message.clone()));
+        step.fan_out(message, self.occupants.client_jids());
     }
 
     /// Removes all occupants and destroys the room (§10.9).
@@ -252,6 +256,7 @@ impl Room {
             .with_attribute("affiliation", Affiliation::None.as_str())
             .with_attribute("role", Role::None.as_str());
         let x = presence::user(item).with_child(told);
+        self.publish_destruction(&x, step);
         // Status code 110 (self-presence) tells the client and its server-side session that the
         // client has left the room. Prosody sends it too.
         let x = x.with_child(status_element(status::SELF));

@@ -16,7 +16,9 @@ impl Room {
             Some(_) => Affiliation::Admin,
             None => Affiliation::Member,
         };
-        self.occupants.of(user).is_some() || self.affiliation(user) >= required
+        self.occupants.of(user).is_some()
+            || self.followers.subscription(user).is_some()
+            || self.affiliation(user) >= required
     }
 
     /// Whether the user could join the room without being a member and without a password.

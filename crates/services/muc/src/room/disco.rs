@@ -1,6 +1,7 @@
 //! XEP-0045 §6.4, §6.5 and §7.12: service discovery for a room.
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Condition, Jid, StanzaError, ns as names};
 use rookery_xml::Element;
 
@@ -83,7 +84,10 @@ impl Room {
         ];
         let is_searchable = self.shared_config.searchable.contains(self.jid.domain());
         let search = is_searchable.then_some(names::FULL_TEXT_SEARCH);
-        let features = FEATURES.into_iter().chain(of_settings).chain(search);
+        let optional = search
+            .into_iter()
+            .chain(access.allows_subscription.then_some(mucsub::NAMESPACE));
+        let features = FEATURES.into_iter().chain(of_settings).chain(optional);
         let query = Element::new("query", names::DISCO_INFO).with_child(identity);
         let query = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", names::DISCO_INFO).with_attribute("var", var))

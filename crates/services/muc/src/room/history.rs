@@ -7,7 +7,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
 use super::Room;
-use super::step::RoomInputOutcome;
+use super::step::{RoomEffect, RoomInputOutcome};
 use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The most recent messages of a room, in their broadcast form, which are sent to joining users.
@@ -104,6 +104,9 @@ impl Room {
     pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
         for HistoryMessage { stanza, received } in last {
+            if self.is_publishing {
+                step.effects.push(RoomEffect::Republish(stanza.clone()));
+            }
             let clients = self.occupants.clients();
             let remote_has_it = received <= self.checkpoint.remote_settled_until;
             let there = clients.filter(|(_, client)| {

@@ -47,7 +47,7 @@ impl Room {
         invitations: &[&Element],
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
-        let inviter = self.occupant(from)?.clone();
+        let inviter = self.participant(from)?;
         let affiliation = self.affiliations.of(&inviter.account);
         let access = &self.settings.access;
         // §9.5: an invitation to a members-only room grants membership.

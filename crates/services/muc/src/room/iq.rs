@@ -2,6 +2,7 @@
 
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery};
 use rookery_stanza::payload::command::AdHocCommandPayload;
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
 
 use super::step::{RoomEffect, RoomInputOutcome};
@@ -52,6 +53,9 @@ impl Room {
             }
             ("vCard", ns::VCARD) if is_set => return self.set_card(&payload, stanza, from, step),
             ("vCard", ns::VCARD) => Some(self.card()),
+            (_, mucsub::NAMESPACE) => {
+                return self.handle_subscription_request(&payload, incoming, step);
+            }
             ("ping", names::PING) if !is_set => None,
             (MamQuery::NAME | ArchiveMetadata::NAME, names::ARCHIVE) => {
                 return self.query_archive(stanza, from, step);

@@ -1,10 +1,10 @@
 //! XEP-0045 §7.2: joining a room.
 
-use rookery_stanza::{Condition, Jid, StanzaError, StanzaErrorType};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaError, StanzaErrorType};
 use rookery_storage::removal;
 use rookery_xml::Element;
 
-use super::affiliations::AffiliationEntry;
+use super::followers::PresenceCause;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
@@ -96,15 +96,10 @@ impl Room {
             now,
         } = incoming;
         let nick = to.resource().unwrap_or_default();
-        let is_new = std::mem::take(&mut self.is_new);
+        let is_new = self.is_new;
         let account = from.bare();
         if is_new {
-            let owner = AffiliationEntry {
-                affiliation: Affiliation::Owner,
-                ..AffiliationEntry::default()
-            };
-            self.write_affiliation(&account, owner, step);
-            self.write_settings(step);
+            self.store_new(Some(&account), step);
         }
         let occupant = match self.occupants.named(nick) {
             Some(occupant) => occupant.clone(),
@@ -128,7 +123,7 @@ impl Room {
             has_private_messages: false,
         };
         write_occupant(&occupant, &client, step);
-        if self.occupants.is_empty() {
+        if !self.tracks_progress() {
             // This is the first occupant, so nothing from before this join needs resending after a crash. Mark all
             // earlier stanzas as delivered.
             self.checkpoint = RoomDeliveryProgressRecord {
@@ -140,15 +135,22 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.displayed_client()
         {
-            self.announce_to_others(occupant, client, &MucPresenceAnnotations::default(), step);
+            let note = MucPresenceAnnotations {
+                cause: PresenceCause::JoinOrLeave,
+                ..MucPresenceAnnotations::default()
+            };
+            self.announce_to_others(occupant, client, &note, step);
         }
         is_new
     }
 
-    /// Checks whether the user may join with this nickname.
-    fn check_may_join(&self, from: &Jid, nick: &str, x: &Element) -> StanzaHandlingResult {
-        let account = from.bare();
-        let affiliation = self.affiliations.of(&account);
+    /// Checks whether the user may join or subscribe.
+    pub(super) fn check_may_enter(
+        &self,
+        account: &BareJid,
+        password: Option<&str>,
+    ) -> StanzaHandlingResult {
+        let affiliation = self.affiliations.of(account);
         if affiliation == Affiliation::Outcast {
             return refuse(Condition::Forbidden); // §7.2.7
         }
@@ -159,12 +161,20 @@ impl Room {
         if access.is_members_only && affiliation < Affiliation::Member {
             return refuse(Condition::RegistrationRequired); // §7.2.6
         }
-        if let Some(password) = &access.password {
-            let said = x.child("password", ns::MUC).map(Element::text);
-            if said.as_deref() != Some(password) {
-                return refuse(Condition::NotAuthorized); // §7.2.5
-            }
+        if access.password.is_some() && access.password.as_deref() != password {
+            return refuse(Condition::NotAuthorized); // §7.2.5
         }
+        Ok(())
+    }
+
+    /// Checks whether the user may join with this nickname.
+    fn check_may_join(&self, from: &Jid, nick: &str, x: &Element) -> StanzaHandlingResult {
+        let (account, access) = (from.bare(), &self.settings.access);
+        let affiliation = self.affiliations.of(&account);
+        self.check_may_enter(
+            &account,
+            x.child("password", ns::MUC).map(Element::text).as_deref(),
+        )?;
         self.check_nick_available(&account, nick)?;
         let most = self.shared_config.config.get().max_occupants;
         let most = access.max_occupants.map_or(most, |it| it.min(most));
@@ -181,9 +191,12 @@ impl Room {
     }
 
     /// The role on joining. In a moderated room, a role granted earlier by a moderator applies again (§5.1).
-    pub(super) fn role_on_join(&self, account: &rookery_stanza::BareJid) -> Role {
+    pub(super) fn role_on_join(&self, account: &BareJid) -> Role {
         let is_moderated = self.settings.messaging.is_moderated;
-        let usual = self.affiliations.of(account).initial_role(is_moderated);
+        let usual = self
+            .affiliations
+            .of(account)
+            .initial_role(self.settings.messaging.mutes_guests());
         let given = self.affiliations.get(account).role;
         given
             .filter(|_| is_moderated && usual < Role::Moderator)

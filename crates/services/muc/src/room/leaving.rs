@@ -2,6 +2,7 @@
 
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
+use super::followers::PresenceCause;
 use super::occupants::OccupantClient;
 use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
@@ -22,7 +23,10 @@ impl Room {
         self.remove_client(
             from,
             presence::sanitized(goodbye, &self.jid),
-            &MucPresenceAnnotations::default(),
+            &MucPresenceAnnotations {
+                cause: PresenceCause::JoinOrLeave,
+                ..MucPresenceAnnotations::default()
+            },
             step,
         );
     }
@@ -55,7 +59,10 @@ impl Room {
             }
             Some(Condition::ResourceConstraint) => self.remove_overloaded_client(from, now, step),
             Some(condition) if !is_unreachable(condition) => {}
-            _ => self.remove_lost_client(from, step),
+            _ => {
+                self.wake_lost_phone(from, step);
+                self.remove_lost_client(from, step);
+            }
         }
     }
 
@@ -70,6 +77,7 @@ impl Room {
     pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomInputOutcome) {
         let note = MucPresenceAnnotations {
             codes: vec![status::REMOVED_BY_ERROR],
+            cause: PresenceCause::JoinOrLeave,
             ..MucPresenceAnnotations::default()
         };
         self.remove_client(client, presence::unavailable(), &note, step);
@@ -86,6 +94,7 @@ impl Room {
             return; // §17.2, rule 5
         };
         step.remove(OccupantRecord::KIND, from.as_str());
+        self.record_departure(from, left.nick(), step);
         let last = OccupantClient {
             presence: goodbye.clone(),
             ..client.clone()
@@ -115,14 +124,17 @@ impl Room {
         self.destroy_if_empty(from, step);
     }
 
-    /// Destroys an empty room if it is temporary (§7.14), or if its owner left without configuring it (§10.1.3).
+    /// Destroys an empty room if it is temporary (§7.14) and has no followers, or if its owner
+    /// left without configuring it (§10.1.3).
     pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomInputOutcome) {
         if !self.occupants.is_empty() {
             return;
         }
-        step.remove(RoomDeliveryProgressRecord::KIND, "");
+        if !self.is_publishing {
+            step.remove(RoomDeliveryProgressRecord::KIND, "");
+        }
         let is_abandoned = self.is_locked && self.affiliation(from) == Affiliation::Owner;
-        if self.is_temporary() || is_abandoned {
+        if (self.is_temporary() && self.followers() == 0) || is_abandoned {
             step.destroys = true;
         }
     }

@@ -5,6 +5,7 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
+use super::followers::PresenceCause;
 use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{MucPresenceAnnotations, status};
@@ -221,6 +222,11 @@ impl Room {
         for nick in present {
             self.apply_affiliation_to_occupant(&nick, before, decision, split);
         }
+        if account.local().is_none() {
+            self.remove_excluded_followers(split.main);
+        } else if !self.may_follow(account) {
+            self.remove_follower(account, split.main);
+        }
     }
 
     /// Updates or removes an occupant whose affiliation has changed.
@@ -250,7 +256,7 @@ impl Room {
             self.expel(nick, &note, split);
             return;
         }
-        let usual = now.initial_role(self.settings.messaging.is_moderated);
+        let usual = now.initial_role(self.settings.messaging.mutes_guests());
         let is_demoted = before >= Affiliation::Admin && now < Affiliation::Admin;
         let role = if is_demoted {
             usual
@@ -269,6 +275,7 @@ impl Room {
             }
             let note = MucPresenceAnnotations {
                 reason: decision.reason.clone(),
+                cause: PresenceCause::RoleOrAffiliation,
                 ..MucPresenceAnnotations::default()
             };
             if let Some(client) = occupant.displayed_client() {

@@ -5,6 +5,7 @@
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
 //! * `message`, `subject`, `private_message`, `history`: messages; `posting`: those of the administration API;
 //! * `mentions`: notifications for absent members;
+//! * `followers`: MUC/Sub subscribers, and phones that are away;
 //! * `invitation`, `voice`, `registration`: users' requests to a room and its moderators;
 //! * `roles`, `lists`, `configuration`: actions of moderators, admins and owners;
 //! * `commands`: ad-hoc commands, for `hats` and for the `erasure` of a user's messages;
@@ -24,6 +25,7 @@ mod disclosure;
 mod disclosure_tests;
 mod disco;
 pub(crate) mod erasure;
+pub(crate) mod followers;
 mod hats;
 mod history;
 mod invitation;
@@ -67,6 +69,7 @@ use crate::affiliation::{Affiliation, Role};
 use crate::config::MucConfig;
 use crate::ns;
 use affiliations::RoomAffiliations;
+pub use followers::{RoomFollower, SubscriberEvent};
 pub(crate) use history::HistoryMessage;
 use history::{DiscussionHistory, HistoryLimits};
 pub(crate) use moderation::{is_sent_by, tombstone};
@@ -99,6 +102,11 @@ pub struct Room {
     affiliations: RoomAffiliations,
     subject: Option<RoomSubject>,
     occupants: Occupants,
+    followers: followers::Followers,
+    /// Whether the followers may still lack a message, so that the room needs its progress record.
+    pub(crate) is_publishing: bool,
+    /// The time of the current stanza or event, in unix milliseconds.
+    pub(crate) time: u64,
     history: DiscussionHistory,
     /// The clients that joined just before the room's previous node crashed. Their join presence
     /// may be resent, and must then be recognised as a duplicate.
@@ -150,6 +158,9 @@ impl Room {
             affiliations: RoomAffiliations::default(),
             subject: None,
             occupants: Occupants::default(),
+            followers: followers::Followers::default(),
+            is_publishing: false,
+            time: 0,
             history: DiscussionHistory::default(),
             replayed_joins: Vec::new(),
             replaced_sessions: Vec::new(),
@@ -199,20 +210,32 @@ impl Room {
     /// Sets up a persistent, unlocked room on behalf of an operator.
     pub fn create_persistent(
         &mut self,
-        owner: &BareJid,
+        owner: Option<&BareJid>,
         name: Option<String>,
         step: &mut RoomInputOutcome,
     ) {
-        let owned = affiliations::AffiliationEntry {
-            affiliation: Affiliation::Owner,
-            ..affiliations::AffiliationEntry::default()
-        };
-        self.write_affiliation(owner, owned, step);
-        self.is_new = false;
         self.settings.access.is_persistent = true;
         self.settings.about.name = name.unwrap_or_default();
         self.is_locked = false;
+        self.store_new(owner, step);
+    }
+
+    /// Writes the first records of a new room.
+    fn store_new(&mut self, owner: Option<&BareJid>, step: &mut RoomInputOutcome) {
+        self.is_new = false;
+        if let Some(owner) = owner {
+            let owned = affiliations::AffiliationEntry {
+                affiliation: Affiliation::Owner,
+                ..affiliations::AffiliationEntry::default()
+            };
+            self.write_affiliation(owner, owned, step);
+        }
         self.write_settings(step);
+    }
+
+    /// Whether the room stores how far its deliveries have progressed.
+    pub(crate) fn tracks_progress(&self) -> bool {
+        !self.occupants.is_empty() || self.is_publishing
     }
 
     /// The affiliation of an account.
@@ -244,6 +267,7 @@ impl Room {
                 .map(|(it, client)| (it.nick().to_owned(), client.jid.clone(), it.role))
                 .collect(),
             affiliations: self.affiliations.all().collect(),
+            followers: self.followers.overview(),
         }
     }
 
@@ -276,6 +300,7 @@ impl Room {
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
         };
+        self.time = now;
         let incoming = IncomingRoomStanza {
             stanza: &stanza,
             from: &from,
@@ -324,6 +349,10 @@ impl Room {
                 self.account_removed(incoming, step);
                 Ok(())
             }
+            PresenceType::Probe => {
+                self.handle_follow_request(incoming, step);
+                Ok(())
+            }
             // XEP-0045 §17.2: a room ignores other presence types.
             _ => Ok(()),
         }
@@ -368,9 +397,11 @@ impl Room {
         self.occupants.of(client).ok_or_else(none)
     }
 
-    /// The role of a client; `None` if it is not in the room.
+    /// The role of a client; `None` if it is neither in the room nor a subscriber's.
     fn role(&self, client: &Jid) -> Role {
-        self.occupants.of(client).map_or(Role::None, |it| it.role)
+        let role = self.occupants.of(client).map(|it| it.role);
+        role.or_else(|| Some(self.subscriber(&client.bare())?.role))
+            .unwrap_or_default()
     }
 
     /// The account's occupant id, which is specific to this room (XEP-0421).
@@ -406,6 +437,8 @@ pub struct RoomOverview {
     pub occupants: Vec<(String, Jid, Role)>,
     /// All affiliations, including bans.
     pub affiliations: Vec<(BareJid, Affiliation)>,
+    /// The subscribers, and the users whose phones are woken.
+    pub followers: Vec<RoomFollower>,
 }
 
 /// Success, or the error with which to answer the stanza.

@@ -19,7 +19,7 @@ impl Room {
         now: u64,
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
-        let moderator = self.occupant(from)?;
+        let moderator = self.participant(from)?;
         if moderator.role != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
@@ -53,7 +53,7 @@ impl Room {
         let moderation = Box::new(ModerationRequest {
             request: Some(request.clone()),
             notice,
-            by: moderator.address.clone(),
+            by: moderator.address,
         });
         step.effects
             .push(RoomEffect::Moderate(retraction, moderation));

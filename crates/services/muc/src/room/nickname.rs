@@ -19,7 +19,12 @@ impl Room {
     ) -> StanzaHandlingResult {
         let present = self.occupants.named(nick).map(|it| &it.account);
         let reserved = self.affiliations.nick_owner(nick);
-        if present.into_iter().chain(reserved).any(|it| it != account) {
+        if present
+            .into_iter()
+            .chain(reserved)
+            .chain(self.followers.nick_owner(nick))
+            .any(|it| it != account)
+        {
             return refuse(Condition::Conflict);
         }
         Ok(())

@@ -58,7 +58,7 @@ impl Room {
         message: &Stanza,
         from: &Jid,
     ) -> Result<Occupant, Box<StanzaError>> {
-        self.occupant(from).cloned().or_else(|not_joined| {
+        self.participant(from).or_else(|not_joined| {
             let mark = message.child("post", ns::POST).ok().flatten();
             // The hashes are compared, so that the time taken reveals nothing about the proof.
             let is_valid = |mark: &Element| {

@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType};
 use rookery_xml::Element;
 
 use super::Room;
+use super::followers::PresenceCause;
 use super::occupants::{Occupant, OccupantClient};
 use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use crate::affiliation::{Affiliation, Role};
@@ -41,12 +42,14 @@ pub(crate) struct MucPresenceAnnotations {
     /// The nickname of the moderator or admin who caused the change.
     pub(crate) actor: Option<String>,
     pub(crate) reason: Option<String>,
+    /// Selects the MUC/Sub nodes.
+    pub(crate) cause: PresenceCause,
 }
 
 /// The occupant and client that a presence describes, and the role that it shows.
 #[derive(Clone, Copy)]
 pub(crate) struct OccupantPresenceDetails<'a> {
-    occupant: &'a Occupant,
+    pub(super) occupant: &'a Occupant,
     client: &'a OccupantClient,
     role: Role,
 }
@@ -213,6 +216,7 @@ impl Room {
             let list = list.into_iter().map(|(_, client)| client.jid.clone());
             step.fan_out(presence, list.collect());
         }
+        self.publish_presence(source, note, step);
     }
 
     /// Announces that an occupant has been kicked or otherwise removed. XEP-0045 §8.2 sets the order: the occupant is

@@ -3,6 +3,7 @@
 use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
+use super::occupants::Occupant;
 use super::step::RoomInputOutcome;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::ns;
@@ -17,9 +18,15 @@ impl Room {
         if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
             return refuse(Condition::BadRequest);
         }
-        let sender = self.occupant(from)?;
+        let sender = &self.participant(from)?;
         let nick = incoming.to.resource().unwrap_or_default();
-        let Some(recipient) = self.occupants.named(nick) else {
+        let subscriber = || Some(vec![self.followers.nick_owner(nick)?.to_jid()]);
+        let Some(to) = self
+            .occupants
+            .named(nick)
+            .map(Occupant::jids)
+            .or_else(subscriber)
+        else {
             return refuse(Condition::ItemNotFound);
         };
         if !self.settings.messaging.private_messages.allow(sender.role) {
@@ -27,7 +34,7 @@ impl Room {
         }
         let mut message = self.reflected(stanza, sender);
         message.append(Element::new("x", ns::USER));
-        step.fan_out(message, recipient.jids());
+        step.fan_out(message, to);
         self.occupants.note_private_message(nick);
         Ok(())
     }

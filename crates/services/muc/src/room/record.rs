@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message;
+use rookery_archive::followers::FollowerRecord;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecord, SearchTerm, StoreError, removal};
@@ -24,6 +25,7 @@ pub(crate) const KINDS: &[&str] = &[
     RoomConfigRecord::KIND,
     AffiliationRecord::KIND,
     OccupantRecord::KIND,
+    FollowerRecord::KIND,
     RoomDeliveryProgressRecord::KIND,
     SubjectRecord::KIND,
     RoomVCardRecord::KIND,
@@ -32,7 +34,12 @@ pub(crate) const KINDS: &[&str] = &[
 ];
 
 /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
-pub(crate) const LISTS: &[&str] = &[AffiliationRecord::KIND, HatRecord::KIND, AUTHOR_KIND];
+pub(crate) const LISTS: &[&str] = &[
+    AffiliationRecord::KIND,
+    FollowerRecord::KIND,
+    HatRecord::KIND,
+    AUTHOR_KIND,
+];
 
 /// The kind of the empty records that name the local accounts with messages in the room's archive. They are only
 /// searched, so a room does not load them.
@@ -107,11 +114,11 @@ pub(crate) struct RoomDeliveryProgressRecord {
     pub(crate) holder: u64,
     /// The recent joins of clients that have since been removed for overload.
     #[prost(message, repeated, tag = "4")]
-    pub(super) revoked_joins: Vec<RevokedJoin>,
+    pub(crate) revoked_joins: Vec<RevokedJoin>,
     /// The tombstone: the `<destroy/>` for the occupants, stored before the room is deleted. Whoever loads the room
     /// finishes its destruction.
     #[prost(string, optional, tag = "5")]
-    pub(super) destroyed: Option<String>,
+    pub(crate) destroyed: Option<String>,
     /// Timestamp up to which occupants on other servers have the room's messages. It may be ahead of `settled_until`.
     #[prost(uint64, tag = "6")]
     pub(crate) remote_settled_until: u64,
@@ -119,7 +126,7 @@ pub(crate) struct RoomDeliveryProgressRecord {
 
 /// A join that must not admit its client again if it is resent.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RevokedJoin {
+pub(crate) struct RevokedJoin {
     #[prost(fixed64, tag = "1")]
     pub(super) number: u64,
     #[prost(uint64, tag = "2")]
@@ -192,6 +199,11 @@ impl Room {
                     let record = OccupantRecord::from_record(&datum.value)?;
                     clients.push((datum.name.clone(), record));
                 }
+                FollowerRecord::KIND => {
+                    let record = FollowerRecord::from_record(&datum.value)?;
+                    room.followers
+                        .put(&BareJid::from_prepared(&datum.name), record);
+                }
                 SubjectRecord::KIND => {
                     let record = SubjectRecord::from_record(&datum.value)?;
                     room.subject = record.into_subject();
@@ -214,6 +226,7 @@ impl Room {
         for (client, record) in clients {
             room.restore_client(&client, record);
         }
+        room.is_publishing = room.checkpoint.occupants > 0 && room.followers() > 0;
         Ok(room)
     }
 

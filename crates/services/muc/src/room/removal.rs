@@ -63,6 +63,8 @@ impl Room {
     }
 
     fn remove_account(&mut self, account: &BareJid, now: u64, step: &mut RoomInputOutcome) {
+        let followers = self.followers();
+        self.remove_follower(account, step);
         let entry = self.affiliations.get(account);
         // A ban stays, or registering the name again would lift it.
         if entry != AffiliationEntry::default() && entry.affiliation != Affiliation::Outcast {
@@ -73,6 +75,9 @@ impl Room {
             }
         }
         self.unassign_all_hats(account, step);
+        if self.followers() < followers {
+            self.destroy_if_empty(account.as_jid(), step);
+        }
         step.remove(AUTHOR_KIND, account.as_str());
         step.remove(removal::REMOVED_CONTACT_KIND, account.as_str());
         if !self

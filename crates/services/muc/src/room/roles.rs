@@ -3,6 +3,7 @@
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
+use super::followers::PresenceCause;
 use super::join::write_occupant;
 use super::lists::ActorAndReason;
 use super::occupants::Occupant;
@@ -14,6 +15,11 @@ use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
 impl Room {
+    fn occupant_or_follower(&self, nick: &str) -> Option<Occupant> {
+        let absent = || self.absent_occupant(self.followers.named(nick)?, nick);
+        self.occupants.named(nick).cloned().or_else(absent)
+    }
+
     /// Lists the occupants with this role, for a moderator (§8.5, §9.8).
     pub(super) fn list_by_role(
         &self,
@@ -41,7 +47,7 @@ impl Room {
         if self.role(from) != Role::Moderator && !self.is_operator(from) {
             return refuse(Condition::Forbidden);
         }
-        let Some(occupant) = self.occupants.named(nick) else {
+        let Some(occupant) = self.occupant_or_follower(nick) else {
             return refuse(Condition::ItemNotFound);
         };
         let (own, other) = (
@@ -78,12 +84,14 @@ impl Room {
         step: &mut RoomInputOutcome,
     ) {
         self.occupants.set_role(nick, role);
-        let Some(occupant) = self.occupants.named(nick).cloned() else {
+        let Some(occupant) = self.occupant_or_follower(nick) else {
             return;
         };
         if self.settings.messaging.is_moderated && role < Role::Moderator {
             let mut entry = self.affiliations.get(&occupant.account);
-            let usual = entry.affiliation.initial_role(true);
+            let usual = entry
+                .affiliation
+                .initial_role(self.settings.messaging.mutes_guests());
             entry.role = Some(role).filter(|role| *role != usual);
             self.write_affiliation(&occupant.account, entry, step);
         }
@@ -92,6 +100,7 @@ impl Room {
         }
         let note = MucPresenceAnnotations {
             reason,
+            cause: PresenceCause::RoleOrAffiliation,
             ..MucPresenceAnnotations::default()
         };
         if let Some(client) = occupant.displayed_client() {
@@ -106,12 +115,23 @@ impl Room {
         note: &MucPresenceAnnotations,
         split: &mut RoomIqEffectCollector<'_>,
     ) -> Option<Occupant> {
-        let occupant = self.occupants.remove_all(nick)?;
+        let occupant = self
+            .occupants
+            .remove_all(nick)
+            .or_else(|| self.occupant_or_follower(nick))?;
         for client in &occupant.clients {
             split.main.remove(OccupantRecord::KIND, client.jid.as_str());
         }
         let goodbye = presence::unavailable();
-        self.announce_leaving(&occupant, &goodbye, note, split);
+        let note = MucPresenceAnnotations {
+            cause: PresenceCause::Expulsion,
+            ..note.clone()
+        };
+        self.announce_leaving(&occupant, &goodbye, &note, split);
+        if occupant.clients.is_empty() {
+            self.publish_kick(&occupant, &note, split.main);
+        }
+        self.remove_follower(&occupant.account, split.main);
         Some(occupant)
     }
 

@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordWrite, SearchTerm};
 
+use super::followers::SubscriberEvent;
 use super::history::HistoryLimits;
 use super::removal::DeletedAuthor;
 
@@ -53,6 +54,14 @@ pub enum RoomEffect {
     },
     /// Notifies these members, who are not in the room, of a groupchat message.
     NotifyAbsent(Stanza, Vec<Jid>),
+    /// Sends a MUC/Sub event.
+    Event(SubscriberEvent),
+    /// Sends an update to a subscriber's account, if that is on this server.
+    UpdateAccount(Stanza),
+    /// Sends the followers an archived message again.
+    Republish(Stanza),
+    /// Counts a follower beyond `muc.max_followers`.
+    FollowerRefused,
     /// Sends the discussion history to a joining client.
     History(Jid, HistoryLimits),
     /// Looks up the session of a client in the room, and removes the client if its session has ended.

@@ -105,6 +105,7 @@ impl TestRoom {
                 | RoomActionAfterWrite::Moderate(..)
                 | RoomActionAfterWrite::Erase(_)
                 | RoomActionAfterWrite::EraseDeleted(_)
+                | RoomActionAfterWrite::Followers(_)
                 | RoomActionAfterWrite::CheckSession(_) => {}
             }
         }

@@ -9,17 +9,14 @@ use std::time::Duration;
 use rookery_delivery::{HookEvent, RoomChange, RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns as names};
-use rookery_storage::{
-    AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome, StoreError,
-    StoredEntityKind, WriteFencingToken,
-};
+use rookery_storage::{StoreError, StoredEntityKind};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
 use super::{MucService, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
-use crate::room::{Room, RoomEffect, RoomInputOutcome, erasure, record};
+use crate::room::{Room, RoomEffect, erasure, record};
 
 /// How often to read the store to see whether a room has carried out an operator's request.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -160,48 +157,6 @@ impl MucService {
         )?)
     }
 
-    /// Creates a persistent room.
-    ///
-    /// # Errors
-    /// See [`RoomAdminError`].
-    pub async fn create(
-        &self,
-        room: &BareJid,
-        owner: &BareJid,
-        name: Option<String>,
-    ) -> Result<(), RoomAdminError> {
-        let context = self.context()?;
-        if !self.shared.domains.contains(room.domain()) || room.local().is_none() {
-            return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
-        }
-        if context.is_full(room.domain()).await? && self.check_exists(room).await.is_err() {
-            return Err(RoomAdminError::QuotaReached(room.domain().to_owned()));
-        }
-        let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
-        let mut step = RoomInputOutcome::default();
-        new.create_persistent(owner, name, &mut step);
-        let store: &dyn AccountDataStore = &*context.store.store;
-        let created = store.create_entities(vec![(room.clone(), StoredEntityKind::Room)]);
-        if created.await?.first() == Some(&EntityCreateOutcome::Exists) {
-            return Err(RoomAdminError::Exists(room.clone()));
-        }
-        let update = AccountRecordUpdate {
-            account: room.clone(),
-            writes: step.records,
-            limit: u64::MAX,
-        };
-        match store.update_data(update, WriteFencingToken::NONE).await? {
-            RecordUpdateOutcome::Done => {
-                let owned = RoomChange::Affiliation(owner.clone(), Affiliation::Owner.as_str());
-                for change in [RoomChange::Created(owner.clone()), owned] {
-                    context.hooks.report(HookEvent::Room(room.clone(), change));
-                }
-                Ok(())
-            }
-            _ => Err(RoomAdminError::NoRoom(room.clone())),
-        }
-    }
-
     /// Removes all occupants and destroys the room.
     ///
     /// # Errors
@@ -255,10 +210,7 @@ impl MucService {
         affiliation: Affiliation,
     ) -> Result<(), RoomAdminError> {
         let mut copy = self.read_served(room).await?;
-        let item = Element::new("item", ns::ADMIN)
-            .with_attribute("jid", user.to_string())
-            .with_attribute("affiliation", affiliation.as_str());
-        let query = Element::new("query", ns::ADMIN).with_child(item);
+        let query = affiliation_query(user, affiliation);
         match self.ask_copy(&mut copy, IqType::Set, query.clone()) {
             Err(RoomAdminError::Refused(error)) if error.condition == Condition::Conflict => {
                 return Err(RoomAdminError::LastOwner(user.clone()));
@@ -357,13 +309,18 @@ impl MucService {
     ) -> Result<(), RoomAdminError> {
         let query = Element::new("query", ns::OWNER).with_child(form.to_element());
         let mut copy = self.read_served(room).await?;
+        let before = self.form_of(&mut copy)?.fields;
         self.ask_copy(&mut copy, IqType::Set, query.clone())?;
-        let expected = self.form_of(&mut copy)?;
+        // Concurrent requests may change the other fields.
+        let mut changed = self.form_of(&mut copy)?.fields;
+        changed.retain(|it| !before.contains(it));
         self.send_request(room, query)?;
         let is_done = async {
             loop {
                 match self.configuration(room).await {
-                    Ok(stored) if stored != expected => sleep(POLL_INTERVAL).await,
+                    Ok(stored) if changed.iter().any(|it| !stored.fields.contains(it)) => {
+                        sleep(POLL_INTERVAL).await
+                    }
                     // An empty room ends when it is made temporary.
                     Ok(_) | Err(RoomAdminError::NoRoom(_)) => return Ok(()),
                     Err(error) => return Err(error),
@@ -375,7 +332,7 @@ impl MucService {
             .map_err(|_| RoomAdminError::TimedOut)?
     }
 
-    fn form_of(&self, copy: &mut Room) -> Result<DataForm, RoomAdminError> {
+    pub(super) fn form_of(&self, copy: &mut Room) -> Result<DataForm, RoomAdminError> {
         let query = self.ask_copy(copy, IqType::Get, Element::new("query", ns::OWNER))?;
         let form = query.and_then(|it| DataForm::child_of(&it).ok()?);
         form.ok_or_else(|| RoomAdminError::Refused(Box::new(Condition::InternalServerError.into())))
@@ -383,7 +340,7 @@ impl MucService {
 
     /// Applies a request to a copy of a room, and returns the payload of the result. Nothing is stored or sent, so this
     /// shows whether the room will accept the request.
-    fn ask_copy(
+    pub(super) fn ask_copy(
         &self,
         copy: &mut Room,
         kind: IqType,
@@ -391,19 +348,7 @@ impl MucService {
     ) -> Result<Option<Element>, RoomAdminError> {
         let request = operator_request(copy.jid(), kind, query)?;
         let step = copy.handle(request, None, self.shared.clock.unix_millis());
-        let reply = step.effects.into_iter().find_map(|effect| match effect {
-            RoomEffect::Send(stanza) if stanza.kind.is_response() => Some(stanza),
-            _ => None,
-        });
-        let Some(reply) = reply else {
-            return Ok(None);
-        };
-        match reply.child("error", names::CLIENT) {
-            Ok(Some(error)) => Err(RoomAdminError::Refused(Box::new(StanzaError::parse(
-                &error,
-            )))),
-            _ => Ok(reply.children().ok().and_then(|mut it| it.pop())),
-        }
+        reply_in(step.effects)
     }
 
     /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
@@ -425,7 +370,7 @@ impl MucService {
     }
 }
 
-fn operator_request(
+pub(super) fn operator_request(
     room: &BareJid,
     kind: IqType,
     query: Element,
@@ -434,4 +379,28 @@ fn operator_request(
     let service = service.map_err(|_| RoomAdminError::NoDomain(room.domain().to_owned()))?;
     let request = Stanza::iq(kind, "operator").with_payload(query);
     Ok(request.with_from(service).with_to(room.to_jid()))
+}
+
+/// Finds the answer to a request among a room's effects, and returns its payload.
+pub(super) fn reply_in(effects: Vec<RoomEffect>) -> Result<Option<Element>, RoomAdminError> {
+    let reply = effects.into_iter().find_map(|effect| match effect {
+        RoomEffect::Send(stanza) if stanza.kind.is_response() => Some(stanza),
+        _ => None,
+    });
+    let Some(reply) = reply else {
+        return Ok(None);
+    };
+    match reply.child("error", names::CLIENT) {
+        Ok(Some(error)) => Err(RoomAdminError::Refused(Box::new(StanzaError::parse(
+            &error,
+        )))),
+        _ => Ok(reply.children().ok().and_then(|mut it| it.pop())),
+    }
+}
+
+pub(super) fn affiliation_query(user: &BareJid, affiliation: Affiliation) -> Element {
+    let item = Element::new("item", ns::ADMIN)
+        .with_attribute("jid", user.to_string())
+        .with_attribute("affiliation", affiliation.as_str());
+    Element::new("query", ns::ADMIN).with_child(item)
 }

@@ -68,6 +68,7 @@ async fn answer(
         fitted_and_anonymous
     };
     let reader = ArchiveReader {
+        subscribed: None,
         log,
         parties,
         limits,

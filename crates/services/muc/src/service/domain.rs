@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::payload::result_set::{
     PageBounds, PagePosition, ResultSetReply, ResultSetRequest,
 };
@@ -27,10 +28,11 @@ const PAGE_SIZE: usize = 500;
 type RoomListEntry<T> = (BareJid, T);
 
 /// The disco features of the service.
-const FEATURES: [&str; 9] = [
+const FEATURES: [&str; 10] = [
     names::DISCO_INFO,
     names::DISCO_ITEMS,
     ns::MUC,
+    mucsub::NAMESPACE,
     ns::STABLE_ID,
     ns::VCARD,
     ns::OCCUPANT_ID,
@@ -142,6 +144,12 @@ async fn answer(
     match (payload.name(), payload.namespace()) {
         ("search", ns::CHANNEL_SEARCH | ns::LEGACY_CHANNEL_SEARCH) => {
             Ok(Some(Some(search::answer(context, domain, &payload).await?)))
+        }
+        (_, mucsub::NAMESPACE) if kind == IqType::Set => refused(Condition::NotAllowed),
+        ("subscriptions", mucsub::NAMESPACE) => {
+            let user = stanza.from.as_ref().ok_or(Condition::BadRequest)?.bare();
+            let list = context.subscriptions(domain, &user).await;
+            Ok(Some(Some(list.map_err(|_| Condition::ResourceConstraint)?)))
         }
         _ if kind == IqType::Set => refused(Condition::ServiceUnavailable),
         ("ping", names::PING) => Ok(Some(None)),

@@ -15,19 +15,21 @@ use rookery_homes::{
     StoredServiceState,
 };
 use rookery_stanza::{
-    BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError,
-    StanzaType, StoredMessageId,
+    BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaType,
+    StoredMessageId,
 };
 use rookery_storage::{FencedStoreWriter, StoreError};
-use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::deleted_authors::DeletedAuthorQueue;
+use super::fan_out::FollowerFanOut;
 use super::membership::IndexedAuthors;
+use super::refusal::{is_join, refusal};
 use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
-use crate::ns;
+use crate::room::RoomInputOutcome;
+use crate::room::followers::creates_room;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
 /// Delay between a room's broadcast and the store write that records its delivery. After a crash,
@@ -51,6 +53,7 @@ pub(super) struct RoomActorState {
     ingress: StanzaDedupId,
     gauge_contribution: RoomMetricsGuard,
     authors: IndexedAuthors,
+    followers: FollowerFanOut,
     deleted_authors: Arc<DeletedAuthorQueue>,
     /// Whether the room does not exist, and its domain's quota allows no further one.
     is_domain_full: bool,
@@ -58,6 +61,8 @@ pub(super) struct RoomActorState {
 
 pub(super) enum RoomActorEvent {
     CheckpointDue,
+    /// The budget for updates to followers may have room again.
+    FollowersDue,
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<FullJidBindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
@@ -69,9 +74,9 @@ pub(super) enum RoomActorEvent {
 }
 
 impl RoomActorState {
-    /// Creates the room if the stanza is a join from a user who may create rooms.
+    /// Creates the room if the stanza is a join or a subscription from a user who may create rooms.
     fn create(&self, stanza: &Stanza) -> Result<Box<LoadedRoom>, Condition> {
-        if !is_join(stanza) {
+        if !is_join(stanza) && !creates_room(stanza) {
             return Err(Condition::ItemNotFound);
         }
         if self.handle.entity().as_jid().has_extended_localpart() {
@@ -144,6 +149,7 @@ impl RoomActorState {
                 output.spawn(erased.map(|()| None));
             }
             RoomActionAfterWrite::CheckSession(client) => self.check_sessions(vec![client], output),
+            RoomActionAfterWrite::Followers(_) => {}
         }
         None
     }
@@ -193,6 +199,7 @@ impl ServiceStateMachine for RoomActorState {
             let entity = Self {
                 is_domain_full,
                 authors: IndexedAuthors::default(),
+                followers: FollowerFanOut::new(Arc::clone(&context.shared)),
                 deleted_authors: Arc::default(),
                 gauge_contribution: context.shared.metrics.gauge_contribution(),
                 context,
@@ -218,6 +225,16 @@ impl ServiceStateMachine for RoomActorState {
         {
             return RoomWritesAndActions::default();
         }
+        // Only a local account has phones.
+        if arrived.stanza.kind == StanzaType::Presence(PresenceType::Probe)
+            && !arrived
+                .stanza
+                .from
+                .as_ref()
+                .is_some_and(|it| self.context.shared.hosts.contains(it.domain()))
+        {
+            return RoomWritesAndActions::default();
+        }
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
@@ -233,17 +250,27 @@ impl ServiceStateMachine for RoomActorState {
     }
 
     fn handle_event(&mut self, event: RoomActorEvent) -> Vec<RoomWritesAndActions> {
-        if let RoomActorEvent::CheckpointDue = event {
-            self.has_checkpoint_timer = false;
+        match event {
+            RoomActorEvent::CheckpointDue => self.has_checkpoint_timer = false,
+            RoomActorEvent::FollowersDue => self.followers.has_timer = false,
+            _ => {}
         }
         let Some(home) = &mut self.home else {
             return Vec::new();
         };
+        home.room.time = self.context.shared.clock.unix_millis();
         let steps = match event {
+            RoomActorEvent::FollowersDue => vec![RoomWritesAndActions::default()],
             RoomActorEvent::CheckpointDue => vec![home.checkpoint(false)],
             RoomActorEvent::Sessions(clients, bound) => {
                 let lost = opening::lost_clients(&home.room, clients, bound);
-                home.remove_lost_clients(&lost)
+                let mut wake = RoomInputOutcome::default();
+                for client in &lost {
+                    home.room.wake_lost_phone(client, &mut wake);
+                }
+                let mut steps = vec![home.wrap_step(wake)];
+                steps.extend(home.remove_lost_clients(&lost));
+                steps
             }
             RoomActorEvent::Moderated(id, found, moderation) => {
                 vec![erasure::moderated(home, &id, &found, *moderation)]
@@ -306,6 +333,14 @@ impl ServiceStateMachine for RoomActorState {
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
             output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
         }
+        let out = self
+            .followers
+            .take(&home.room, out, &in_flight.all, &mut output.stanzas);
+        if ends_room {
+            self.followers.flush_all(&home.room, &mut output.stanzas);
+        } else if let Some(pause) = self.followers.flush(&home.room, &mut output.stanzas) {
+            output.set_timer(pause, RoomActorEvent::FollowersDue);
+        }
         self.home.take_if(|_| ends_room);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
         self.gauge_contribution.set(occupants);
@@ -362,7 +397,7 @@ impl ServiceStateMachine for RoomActorState {
     fn usage(&self) -> ServiceUsageState {
         match &self.home {
             None => ServiceUsageState::Missing,
-            Some(home) if home.room.occupants() == 0 && !self.deleted_authors.is_busy() => {
+            Some(home) if !home.room.tracks_progress() && !self.deleted_authors.is_busy() => {
                 ServiceUsageState::Idle
             }
             Some(_) => ServiceUsageState::InUse,
@@ -388,23 +423,4 @@ impl ServiceStateMachine for RoomActorState {
             self.context.wake(self.handle.entity());
         }
     }
-}
-
-/// Builds the error reply to a stanza that a room did not handle. `None` for stanzas that must not be answered.
-fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
-    if matches!(stanza.kind, StanzaType::Presence(kind) if kind != PresenceType::Available) {
-        return None;
-    }
-    let room = stanza.to.as_ref()?.bare().to_jid();
-    let mut reply = stanza.error_reply(&StanzaError::from(condition).with_by(room))?;
-    if let StanzaType::Presence(_) = reply.kind {
-        reply.append(Element::new("x", ns::MUC));
-    }
-    Some(reply)
-}
-
-fn is_join(stanza: &Stanza) -> bool {
-    stanza.kind == StanzaType::Presence(PresenceType::Available)
-        && stanza.has("x", ns::MUC)
-        && stanza.to.as_ref().is_some_and(Jid::is_full)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use rookery_archive::followers::{FollowerRecord, followed_rooms};
 use rookery_lifecycle::DomainSet;
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord as _;
@@ -10,6 +11,7 @@ use rookery_storage::{AccountDataStore, AccountRecordWrite, StoreError, removal}
 use super::{MucService, RoomAdminError};
 use crate::affiliation::Affiliation;
 use crate::home::RoomStoreWrite;
+use crate::room::RoomFollower;
 use crate::room::record::{AUTHOR_KIND, AffiliationRecord, OccupantRecord};
 
 /// Maximum number of authors that a loaded room remembers. Forgetting one costs a repeated write.
@@ -26,13 +28,15 @@ pub struct RoomMembership {
     pub is_joined: bool,
     /// Whether the room has archived a message of the account.
     pub has_messages: bool,
+    /// The subscription and the phones with which the account follows the room.
+    pub follower: Option<RoomFollower>,
 }
 
 /// The authors whose records a room has written since it was loaded.
 #[derive(Default)]
 pub(super) struct IndexedAuthors(HashSet<BareJid>);
 
-/// Finds the rooms at `domains` that an account is affiliated with, has joined, or has written to.
+/// Finds the rooms at `domains` that an account is affiliated with, has joined, follows, or has written to.
 ///
 /// # Errors
 /// The store fails.
@@ -63,11 +67,14 @@ pub async fn rooms_of(
             }
         }
     }
+    for (room, record) in followed_rooms(store, domains, account).await? {
+        rooms.entry(room).or_default().follower = Some(RoomFollower::of(account, &record));
+    }
     Ok(rooms)
 }
 
 impl MucService {
-    /// Reads the accounts in a room from the store, by nickname. Any other address has none.
+    /// Reads a room's occupants and subscribers from the store, by nickname. Any other address has none.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
@@ -78,6 +85,11 @@ impl MucService {
         let mut occupants = HashMap::new();
         if self.serves(room.domain()) {
             let store = &self.context()?.store.store;
+            for record in store.read_data(room, FollowerRecord::KIND, None).await? {
+                let FollowerRecord { nick, nodes, .. } =
+                    FollowerRecord::from_record(&record.value)?;
+                occupants.extend(nodes.map(|_| (nick, BareJid::from_prepared(&record.name))));
+            }
             for record in store.read_data(room, OccupantRecord::KIND, None).await? {
                 let account = record.name.split('/').next().unwrap_or_default();
                 let nick = OccupantRecord::from_record(&record.value)?.nick;

@@ -6,9 +6,13 @@ mod deleted_authors;
 mod domain;
 mod entity;
 mod erasure;
+mod fan_out;
+mod followers;
 mod membership;
 mod opening;
 mod posting;
+mod provisioning;
+mod refusal;
 mod search;
 mod store;
 
@@ -34,6 +38,7 @@ use crate::metrics::MucMetrics;
 use crate::room::{SharedRoomConfig, record};
 pub use administration::RoomAdminError;
 use entity::RoomActorState;
+pub use followers::pending_room_messages;
 pub use membership::{RoomMembership, rooms_of};
 use store::RoomStore;
 
@@ -85,6 +90,7 @@ struct MucSharedState {
     /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
     /// so they cannot count against a client's limit.
     credit: Arc<SenderCredit>,
+    fan_out: fan_out::FanOutBudget,
 }
 
 /// The state of the MUC service that exists only once it accepts stanzas.
@@ -143,6 +149,7 @@ impl MucService {
                 metrics: MucMetrics::register(&registry),
                 room_quotas: ReloadableSettings::default(),
                 credit: SenderCredit::new(NO_LOAD),
+                fan_out: fan_out::FanOutBudget::default(),
             }),
             running: Arc::default(),
         }

@@ -74,7 +74,8 @@ pub(super) async fn reopen(
         return Ok(None);
     };
     let (jid, clock) = (opened.handle.entity().clone(), &context.shared.clock);
-    let room = Room::load(jid, Arc::clone(&context.shared_config), &state.data)?;
+    let mut room = Room::load(jid, Arc::clone(&context.shared_config), &state.data)?;
+    room.time = clock.unix_millis();
     let stored = context
         .store
         .load_history(room, clock.unix_millis())

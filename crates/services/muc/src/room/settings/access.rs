@@ -13,6 +13,8 @@ pub(crate) struct RoomAccessSettings {
     pub(crate) password: Option<String>,
     /// Whether users without an affiliation may register as members (XEP-0045 §7.10).
     pub(crate) allows_registration: bool,
+    /// Whether users may subscribe (MUC/Sub).
+    pub(crate) allows_subscription: bool,
     /// The occupant limit; `None` for the service's limit.
     pub(crate) max_occupants: Option<usize>,
     /// Whether members may invite others into a room that is for members only.
@@ -30,6 +32,8 @@ const OCCUPANTS: &str = "muc#roomconfig_maxusers";
 const INVITES: &str = "muc#roomconfig_allowinvites";
 /// Non-standard configuration field that controls whether users may register as members.
 const REGISTRATION: &str = "muc#roomconfig_allowregistration";
+/// COMPAT: ejabberd's name, which has no prefix.
+const SUBSCRIPTION: &str = "allow_subscription";
 const PUBLIC: &str = "muc#roomconfig_publicroom";
 const PERSISTENT: &str = "muc#roomconfig_persistentroom";
 
@@ -103,6 +107,11 @@ impl RoomSettingsGroup for RoomAccessSettings {
             ),
             secret,
             self.max_occupants_field(),
+            boolean(
+                SUBSCRIPTION,
+                "Users may subscribe without joining",
+                self.allows_subscription,
+            ),
         ]
     }
 
@@ -117,6 +126,7 @@ impl RoomSettingsGroup for RoomAccessSettings {
             MEMBERS_ONLY => set_boolean(&mut self.is_members_only, field),
             INVITES => set_boolean(&mut self.members_invite, field),
             REGISTRATION => set_boolean(&mut self.allows_registration, field),
+            SUBSCRIPTION => set_boolean(&mut self.allows_subscription, field),
             OCCUPANTS => match field.value() {
                 None | Some("none" | "") => {
                     self.max_occupants = None;
@@ -141,6 +151,7 @@ impl Default for RoomAccessSettings {
             is_members_only: false,
             password: None,
             allows_registration: true,
+            allows_subscription: false,
             max_occupants: None,
             members_invite: false,
             is_public: true,

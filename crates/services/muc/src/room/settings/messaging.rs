@@ -10,6 +10,8 @@ use crate::affiliation::Role;
 pub(crate) struct RoomMessagingSettings {
     /// Whether only occupants with voice may send messages (XEP-0045 §3.2, *Moderated Room*).
     pub(crate) is_moderated: bool,
+    /// Whether users without an affiliation have voice in a moderated room.
+    pub(crate) guests_have_voice: bool,
     /// Whether participants may change the subject.
     pub(crate) anybody_changes_subject: bool,
     /// Who may send private messages.
@@ -31,6 +33,8 @@ pub(crate) enum PrivateMessagePolicy {
 }
 
 const MODERATED: &str = "muc#roomconfig_moderatedroom";
+/// COMPAT: ejabberd's name, which has no prefix.
+const GUEST_VOICE: &str = "members_by_default";
 const SUBJECT: &str = "muc#roomconfig_changesubject";
 const PRIVATE: &str = "muc#roomconfig_allowpm";
 const MENTIONS: &str = "muc#roomconfig_forwardmentions";
@@ -70,6 +74,13 @@ impl PrivateMessagePolicy {
     }
 }
 
+impl RoomMessagingSettings {
+    /// Whether users without an affiliation join as visitors.
+    pub(crate) fn mutes_guests(&self) -> bool {
+        self.is_moderated && !self.guests_have_voice
+    }
+}
+
 impl RoomSettingsGroup for RoomMessagingSettings {
     fn fields(&self) -> Vec<FormField> {
         let private = FormField::new(PRIVATE).with_type(FormFieldType::ListSingle);
@@ -101,6 +112,11 @@ impl RoomSettingsGroup for RoomMessagingSettings {
                 self.forwards_mentions,
             ),
             history.with_value(self.history.to_string()),
+            boolean(
+                GUEST_VOICE,
+                "Newcomers have voice in a moderated room",
+                self.guests_have_voice,
+            ),
         ]
     }
 
@@ -111,6 +127,7 @@ impl RoomSettingsGroup for RoomMessagingSettings {
     ) -> Option<Result<(), InvalidFieldValue>> {
         Some(match name {
             MODERATED => set_boolean(&mut self.is_moderated, field),
+            GUEST_VOICE => set_boolean(&mut self.guests_have_voice, field),
             SUBJECT => set_boolean(&mut self.anybody_changes_subject, field),
             MENTIONS => set_boolean(&mut self.forwards_mentions, field),
             PRIVATE => match field.value().and_then(PrivateMessagePolicy::from_name) {
@@ -136,6 +153,7 @@ impl Default for RoomMessagingSettings {
     fn default() -> Self {
         Self {
             is_moderated: false,
+            guests_have_voice: false,
             anybody_changes_subject: false,
             private_messages: PrivateMessagePolicy::default(),
             forwards_mentions: true,

@@ -57,6 +57,10 @@ pub(crate) struct RoomConfigRecord {
     /// Time at which the room was created by a join, in unix milliseconds; 0 if unknown.
     #[prost(uint64, tag = "22")]
     pub(crate) created: u64,
+    #[prost(bool, tag = "23")]
+    allows_subscription: bool,
+    #[prost(bool, tag = "24")]
+    guests_have_voice: bool,
 }
 
 record!(RoomConfigRecord, "room");
@@ -99,6 +103,8 @@ impl RoomConfigRecord {
             is_logged: visibility.is_logged,
             forwards_mentions: talk.forwards_mentions,
             refuses_registration: !access.allows_registration,
+            allows_subscription: access.allows_subscription,
+            guests_have_voice: talk.guests_have_voice,
         }
     }
 
@@ -112,6 +118,7 @@ impl RoomConfigRecord {
             is_members_only: self.is_members_only,
             password: self.password,
             allows_registration: !self.refuses_registration,
+            allows_subscription: self.allows_subscription,
             max_occupants: self.most_occupants.map(number),
             members_invite: self.members_invite,
             is_public: self.is_public,
@@ -127,6 +134,7 @@ impl RoomConfigRecord {
             access,
             messaging: RoomMessagingSettings {
                 is_moderated: self.is_moderated,
+                guests_have_voice: self.guests_have_voice,
                 anybody_changes_subject: self.anybody_changes_subject,
                 private_messages: PrivateMessagePolicy::from_name(&self.private_messages)
                     .unwrap_or_default(),

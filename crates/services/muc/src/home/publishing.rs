@@ -1,0 +1,114 @@
+//! Passes a room's archived messages on to its followers, and keeps the progress record until they have them.
+
+use rookery_stanza::payload::mucsub::EventNode;
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{Jid, Stanza, StoredMessageId};
+use rookery_storage::AccountRecordWrite;
+
+use super::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
+use crate::progress::RoomDeliveryProgress;
+use crate::room::SubscriberEvent;
+use crate::room::followers::PublishedMessage;
+use crate::room::record::RoomDeliveryProgressRecord;
+
+/// A room's output for its followers.
+#[derive(Debug)]
+pub(crate) enum FollowerOutput {
+    Message(PublishedMessage),
+    Event(SubscriberEvent),
+    /// An update for one account, if that is on this server.
+    Update(Stanza),
+    Refused,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PublishingState {
+    /// The sort key of the newest broadcast message.
+    pub(super) newest: u64,
+    /// The sort key of the last message that was repeated after loading.
+    repeated: Option<u64>,
+    /// The messages that wait for the store.
+    pub(super) unwritten: usize,
+    /// The recipients of the mention notification for the next message.
+    pub(super) notified: Vec<Jid>,
+}
+
+impl LoadedRoom {
+    /// Notes a message that is about to be archived.
+    pub(super) fn begin_publishing(&mut self) {
+        self.publishing.unwritten += 1;
+        if self.room.followers() == 0 {
+            return;
+        }
+        if !self.room.tracks_progress() {
+            let settled_until = self.room_time.saturating_sub(1);
+            self.room.checkpoint = RoomDeliveryProgressRecord {
+                settled_until,
+                ..RoomDeliveryProgressRecord::default()
+            };
+            self.progress = RoomDeliveryProgress::new(settled_until);
+        }
+        self.room.is_publishing = true;
+    }
+
+    /// Removes an empty room's progress record once the followers have all messages.
+    pub(super) fn end_publishing(&mut self, step: &mut RoomWritesAndActions) {
+        if self.room.is_publishing && self.publishing.unwritten == 0 && self.progress.is_settled() {
+            self.room.is_publishing = false;
+            if !self.room.tracks_progress() {
+                let (kind, name) = (RoomDeliveryProgressRecord::KIND, String::new());
+                step.write
+                    .records
+                    .push(AccountRecordWrite::Remove { kind, name });
+            }
+        }
+    }
+
+    /// Publishes a groupchat message, which has its stanza id if it is archived as `row`.
+    pub(super) fn publish(
+        &mut self,
+        stanza: &Stanza,
+        row: Option<StoredMessageId>,
+    ) -> Option<RoomActionAfterWrite> {
+        let Some(row) = row else {
+            let event = self
+                .room
+                .event(EventNode::Messages, |_| true, || stanza.clone())?;
+            return Some(RoomActionAfterWrite::Followers(FollowerOutput::Event(
+                event,
+            )));
+        };
+        // A sender's node may repeat an older message. Its predecessor is unknown, so subscribers will read the log.
+        let previous = self.publishing.newest.min(row.order().saturating_sub(1));
+        self.publishing.newest = self.publishing.newest.max(row.order());
+        self.published(stanza, row, previous)
+    }
+
+    /// Publishes the next of the messages that the room's previous home may not have delivered.
+    pub(super) fn republish(&mut self, stanza: &Stanza) -> Option<RoomActionAfterWrite> {
+        let row = StanzaId::row_of_room(stanza)?;
+        let previous = self.publishing.repeated.replace(row.order());
+        self.published(
+            stanza,
+            row,
+            previous.unwrap_or(row.order().saturating_sub(1)),
+        )
+    }
+
+    fn published(
+        &mut self,
+        stanza: &Stanza,
+        row: StoredMessageId,
+        previous: u64,
+    ) -> Option<RoomActionAfterWrite> {
+        let notified = std::mem::take(&mut self.publishing.notified);
+        let message = || PublishedMessage {
+            stanza: stanza.clone(),
+            row,
+            previous,
+            notified,
+        };
+        (self.room.followers() > 0)
+            .then(|| RoomActionAfterWrite::Followers(FollowerOutput::Message(message())))
+    }
+}

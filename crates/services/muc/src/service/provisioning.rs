@@ -1,0 +1,186 @@
+//! Creates rooms and changes their subscribers for operators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rookery_delivery::{HookEvent, RoomChange, RoutedPayload, RoutedStanzas};
+use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::payload::mucsub::NAMESPACE as MUCSUB;
+use rookery_stanza::{BareJid, Condition, IqType};
+use rookery_storage::{
+    AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome,
+    StoredEntityKind, WriteFencingToken,
+};
+use rookery_xml::Element;
+use tokio::time::{sleep, timeout};
+
+use super::administration::{
+    POLL_INTERVAL, REQUEST_TIMEOUT, affiliation_query, operator_request, reply_in,
+};
+use super::{MucService, RoomAdminError};
+use crate::affiliation::Affiliation;
+use crate::ns;
+use crate::room::{Room, RoomInputOutcome};
+
+impl MucService {
+    /// Returns the configuration form that a new room starts with.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub fn default_configuration(&self, room: &BareJid) -> Result<DataForm, RoomAdminError> {
+        let config = Arc::clone(&self.context()?.shared_config);
+        let mut new = Room::with_default_options(room.clone(), config);
+        new.create_persistent(None, None, &mut RoomInputOutcome::default());
+        self.form_of(&mut new)
+    }
+
+    /// Creates a persistent room, which is stored with `form` already applied.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn create(
+        &self,
+        room: &BareJid,
+        owner: Option<&BareJid>,
+        name: Option<String>,
+        form: Option<&DataForm>,
+    ) -> Result<(), RoomAdminError> {
+        let context = self.context()?;
+        if !self.shared.domains.contains(room.domain()) || room.local().is_none() {
+            return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
+        }
+        if context.is_full(room.domain()).await? && self.check_exists(room).await.is_err() {
+            return Err(RoomAdminError::QuotaReached(room.domain().to_owned()));
+        }
+        let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
+        let mut step = RoomInputOutcome::default();
+        new.create_persistent(owner, name, &mut step);
+        if let Some(form) = form {
+            let query = Element::new("query", ns::OWNER).with_child(form.to_element());
+            let request = operator_request(room, IqType::Set, query)?;
+            let configured = new.handle(request, None, self.shared.clock.unix_millis());
+            reply_in(configured.effects)?;
+            step.records.extend(configured.records);
+        }
+        let store: &dyn AccountDataStore = &*context.store.store;
+        let created = store.create_entities(vec![(room.clone(), StoredEntityKind::Room)]);
+        if created.await?.first() == Some(&EntityCreateOutcome::Exists) {
+            return Err(RoomAdminError::Exists(room.clone()));
+        }
+        let update = AccountRecordUpdate {
+            account: room.clone(),
+            writes: step.records,
+            limit: u64::MAX,
+        };
+        match store.update_data(update, WriteFencingToken::NONE).await? {
+            RecordUpdateOutcome::Done => {
+                let owned = owner
+                    .map(|it| RoomChange::Affiliation(it.clone(), Affiliation::Owner.as_str()));
+                for change in std::iter::once(RoomChange::Created(owner.cloned())).chain(owned) {
+                    context.hooks.report(HookEvent::Room(room.clone(), change));
+                }
+                Ok(())
+            }
+            _ => Err(RoomAdminError::NoRoom(room.clone())),
+        }
+    }
+
+    /// Subscribes accounts under these nicknames, unless the room would refuse one of them. With `admit`, those who
+    /// lack a required membership get it.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn subscribe(
+        &self,
+        room: &BareJid,
+        nicks: &BTreeMap<BareJid, String>,
+        nodes: &[String],
+        admit: bool,
+    ) -> Result<(), RoomAdminError> {
+        let (mut copy, mut queries) = (self.read_served(room).await?, Vec::new());
+        for (account, nick) in nicks {
+            let subscribe = subscribe_query(account, nick, nodes);
+            match self.ask_copy(&mut copy, IqType::Set, subscribe.clone()) {
+                Err(RoomAdminError::Refused(error))
+                    if admit && error.condition == Condition::RegistrationRequired =>
+                {
+                    let membership = affiliation_query(account, Affiliation::Member);
+                    self.ask_copy(&mut copy, IqType::Set, membership.clone())?;
+                    queries.push(membership);
+                    self.ask_copy(&mut copy, IqType::Set, subscribe.clone())?
+                }
+                other => other?,
+            };
+            queries.push(subscribe);
+        }
+        self.change_subscribers(&copy, queries, &|it| nicks.contains_key(it))
+            .await
+    }
+
+    /// Ends an account's subscription, if it has one.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn unsubscribe(
+        &self,
+        room: &BareJid,
+        account: &BareJid,
+    ) -> Result<(), RoomAdminError> {
+        let mut copy = self.read_served(room).await?;
+        let query = Element::new("unsubscribe", MUCSUB).with_attribute("jid", account.to_string());
+        self.ask_copy(&mut copy, IqType::Set, query.clone())?;
+        match self
+            .change_subscribers(&copy, vec![query], &|it| it == account)
+            .await
+        {
+            // A temporary room ends with its last subscriber.
+            Err(RoomAdminError::NoRoom(_)) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Sends requests in order, and waits until the affected accounts' stored subscriptions are those of `expected`.
+    async fn change_subscribers(
+        &self,
+        expected: &Room,
+        queries: Vec<Element>,
+        is_affected: &(dyn Fn(&BareJid) -> bool + Sync),
+    ) -> Result<(), RoomAdminError> {
+        let subscriptions = |room: &Room| {
+            let followers = room.overview().followers.into_iter();
+            followers
+                .filter(|it| is_affected(&it.account))
+                .filter_map(|it| Some((it.account, (it.nick, it.nodes?))))
+                .collect::<BTreeMap<_, _>>()
+        };
+        let (room, expected) = (expected.jid(), subscriptions(expected));
+        let mut requests = Vec::new();
+        for query in queries {
+            let content = RoutedPayload::One(operator_request(room, IqType::Set, query)?, None);
+            requests.push(RoutedStanzas {
+                content,
+                permit: None,
+            });
+        }
+        let is_done = async {
+            if let Some(passing) = self.context()?.inlet.submit_with_backpressure(requests) {
+                passing.await;
+            }
+            while subscriptions(&self.read(room).await?) != expected {
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        timeout(REQUEST_TIMEOUT, is_done)
+            .await
+            .map_err(|_| RoomAdminError::TimedOut)?
+    }
+}
+
+fn subscribe_query(account: &BareJid, nick: &str, nodes: &[String]) -> Element {
+    let query = Element::new("subscribe", MUCSUB)
+        .with_attribute("jid", account.to_string())
+        .with_attribute("nick", nick.to_owned());
+    let event = |node: &String| Element::new("event", MUCSUB).with_attribute("node", node.clone());
+    nodes.iter().map(event).fold(query, Element::with_child)
+}

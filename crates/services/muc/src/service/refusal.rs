@@ -1,0 +1,25 @@
+//! Error replies for a room that does not exist or cannot be loaded.
+
+use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
+use rookery_xml::Element;
+
+use crate::ns;
+
+/// Builds the error reply to a stanza that a room did not handle. `None` for stanzas that must not be answered.
+pub(super) fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
+    if matches!(stanza.kind, StanzaType::Presence(kind) if kind != PresenceType::Available) {
+        return None;
+    }
+    let room = stanza.to.as_ref()?.bare().to_jid();
+    let mut reply = stanza.error_reply(&StanzaError::from(condition).with_by(room))?;
+    if let StanzaType::Presence(_) = reply.kind {
+        reply.append(Element::new("x", ns::MUC));
+    }
+    Some(reply)
+}
+
+pub(super) fn is_join(stanza: &Stanza) -> bool {
+    stanza.kind == StanzaType::Presence(PresenceType::Available)
+        && stanza.has("x", ns::MUC)
+        && stanza.to.as_ref().is_some_and(Jid::is_full)
+}
