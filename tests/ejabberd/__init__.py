@@ -1,0 +1,1 @@
+"""Comparison of MUC/Sub and the HTTP API with ejabberd."""
