@@ -22,10 +22,13 @@ pub(crate) enum RoomCommand {
         jid: String,
         /// The account that owns the room
         #[arg(long, value_name = "JID")]
-        owner: String,
+        owner: Option<String>,
         /// The room's display name
         #[arg(long)]
         name: Option<String>,
+        /// An option as for `room configure`; may be repeated
+        #[arg(long, value_name = "OPTION=VALUE")]
+        options: Vec<String>,
     },
     /// List a room's affiliations and bans, or set one account's affiliation
     Affiliations {
@@ -63,9 +66,20 @@ pub(crate) fn execute(
     let mut target = AdminRequestTarget::open(config)?;
     match command {
         RoomCommand::Show { jid } => format.print(&target.call(&ShowRoom { jid })?, format_room),
-        RoomCommand::Create { jid, owner, name } => {
-            target.print(&CreateRoom { jid, owner, name }, format)
-        }
+        RoomCommand::Create {
+            jid,
+            owner,
+            name,
+            options,
+        } => target.print(
+            &CreateRoom {
+                jid,
+                owner,
+                name,
+                options,
+            },
+            format,
+        ),
         RoomCommand::Affiliations {
             jid,
             user: Some(user),

@@ -17,7 +17,13 @@ pub(crate) enum UserCommand {
     /// Create an account
     Add(AccountArgs),
     /// Change the password of an account, and end its sessions
-    Password(AccountArgs),
+    Password {
+        #[command(flatten)]
+        user: AccountArgs,
+        /// Keep the account's sessions and push registrations
+        #[arg(long)]
+        keep_sessions: bool,
+    },
     /// List accounts, one per line
     List {
         /// Only accounts of this host
@@ -60,9 +66,19 @@ pub(crate) fn execute(
             let request = user.into_new_user()?;
             open()?.print(&request, format)
         }
-        UserCommand::Password(user) => {
+        UserCommand::Password {
+            user,
+            keep_sessions,
+        } => {
             let NewUser { jid, password } = user.into_new_user()?;
-            open()?.print(&SetPassword { jid, password }, format)
+            open()?.print(
+                &SetPassword {
+                    jid,
+                    password,
+                    keep_sessions,
+                },
+                format,
+            )
         }
         UserCommand::Exists { jid } => exists(&mut open()?, jid, format),
         UserCommand::List { host } => list(&mut open()?, host, format),

@@ -84,7 +84,7 @@ impl AccountDependencies<'_> {
                 peers: None,
             })),
             user_rooms: Some(Arc::new(StoredRooms {
-                store: self.stores.store(),
+                data: data.clone(),
                 domains: self.hosts.served.rooms.clone(),
             })),
             pubsub_domains: self.hosts.served.pubsub.clone(),

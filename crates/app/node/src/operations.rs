@@ -11,7 +11,10 @@ use rookery_admin::{
     SessionControl,
 };
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountActors, ForwardedRequestHandler};
+use rookery_delivery::{
+    AccountActors, FlowControlPermit, ForwardedRequestHandler, RoutedPayload, RoutedStanzas,
+    ServiceStanzaSink as _,
+};
 use rookery_extension::VirtualHosts;
 use rookery_lifecycle::ReloadableSettings;
 use rookery_shards::AccountRouter;
@@ -164,6 +167,16 @@ impl SessionControl for SessionAdmin {
 
     async fn send(&self, stanzas: Vec<Stanza>) {
         self.0.send_all(stanzas).await;
+    }
+
+    async fn submit(&self, stanza: Stanza, permit: FlowControlPermit) {
+        let routed = RoutedStanzas {
+            content: RoutedPayload::One(stanza, None),
+            permit: Some(permit),
+        };
+        if let Some(passing) = self.0.submit_with_backpressure(vec![routed]) {
+            passing.await;
+        }
     }
 }
 

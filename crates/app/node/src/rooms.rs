@@ -1,19 +1,20 @@
 //! Sets up the room service and its administration.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rookery_admin::rooms::{
-    Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, UserRoom, UserRoomFinder,
+    Affiliation, Follower, MAX_ROOMS_PER_PAGE, NODE_PREFIX, Occupant, Room, UserRoom,
+    UserRoomFinder,
 };
 use rookery_admin::{AdminError, ErrorCode};
 use rookery_lifecycle::{Clock, DomainSet};
 use rookery_muc::room::RoomOverview;
-use rookery_muc::{MucDependencies, MucService, RoomAdminError};
+use rookery_muc::{MucDependencies, MucService, RoomAdminError, RoomFollower};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, Stanza};
-use rookery_storage::AccountDataStore;
+use rookery_storage::StoreAndMessageLog;
 use rookery_telemetry::MetricRegistry;
 use rookery_webhooks::{OccupantFinder, RoomOccupants};
 
@@ -46,7 +47,7 @@ pub(crate) struct RoomAdmin(pub(crate) MucService);
 /// Finds an account's rooms in the store, which needs no running server.
 #[derive(Debug)]
 pub(crate) struct StoredRooms {
-    pub(crate) store: Arc<dyn AccountDataStore>,
+    pub(crate) data: StoreAndMessageLog,
     pub(crate) domains: DomainSet,
 }
 
@@ -57,15 +58,38 @@ impl UserRoomFinder for StoredRooms {
         // The account's host may have been removed.
         let own = format!("conference.{}", account.domain());
         domains.extend(Some(own).filter(|it| !self.domains.contains(it)));
-        let rooms = rookery_muc::rooms_of(&*self.store, &domains, account).await?;
-        let rooms = rooms.into_iter().map(|(room, it)| UserRoom {
-            jid: room.to_string(),
-            affiliation: it.affiliation.as_str().to_owned(),
-            nick: it.nick,
-            joined: it.is_joined,
-            has_messages: it.has_messages,
+        let rooms = rookery_muc::rooms_of(&*self.data.store, &domains, account).await?;
+        let rooms = rooms.into_iter().map(|(room, it)| {
+            let follower = it.follower.map(to_follower);
+            let (follows_as, events, devices) = follower
+                .map(|it| (Some(it.nick), it.events, it.devices))
+                .unwrap_or_default();
+            UserRoom {
+                jid: room.to_string(),
+                affiliation: it.affiliation.as_str().to_owned(),
+                nick: it.nick,
+                joined: it.is_joined,
+                has_messages: it.has_messages,
+                follows_as,
+                events,
+                devices,
+            }
         });
         Ok(rooms.collect())
+    }
+
+    async fn pending_messages(&self, account: &BareJid) -> Result<u64, AdminError> {
+        Ok(rookery_muc::pending_room_messages(&self.data, account).await?)
+    }
+}
+
+fn to_follower(follower: RoomFollower) -> Follower {
+    let short = |node: &String| node.trim_start_matches(NODE_PREFIX).to_owned();
+    Follower {
+        jid: follower.account.to_string(),
+        nick: follower.nick,
+        events: follower.nodes.map(|it| it.iter().map(short).collect()),
+        devices: follower.devices,
     }
 }
 
@@ -77,6 +101,13 @@ impl OccupantFinder for RoomAdmin {
 
 fn address(field: &str, text: &str) -> Result<BareJid, AdminError> {
     BareJid::parse(text).map_err(|error| AdminError::invalid_value(field, error))
+}
+
+fn to_options_error(error: RoomAdminError) -> AdminError {
+    match error {
+        RoomAdminError::Refused(_) => AdminError::invalid_value("options", error),
+        other => to_room_error(other),
+    }
 }
 
 fn to_room_error(error: RoomAdminError) -> AdminError {
@@ -123,6 +154,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
             settings,
             occupants,
             affiliations,
+            ..
         } = read.overview();
         let occupants = occupants.into_iter().map(|(nick, jid, role)| Occupant {
             nick,
@@ -144,13 +176,60 @@ impl rookery_admin::RoomControl for RoomAdmin {
         })
     }
 
+    fn default_configuration(&self, room: &str) -> Result<DataForm, AdminError> {
+        self.0
+            .default_configuration(&address("jid", room)?)
+            .map_err(to_room_error)
+    }
+
+    async fn followers(&self, room: &BareJid) -> Result<Vec<Follower>, AdminError> {
+        let room = self.0.read(room).await.map_err(to_room_error)?;
+        Ok(room
+            .overview()
+            .followers
+            .into_iter()
+            .map(to_follower)
+            .collect())
+    }
+
+    async fn subscribe(
+        &self,
+        room: &BareJid,
+        nicks: &BTreeMap<BareJid, String>,
+        nodes: &[String],
+        admit: bool,
+    ) -> Result<(), AdminError> {
+        self.0
+            .subscribe(room, nicks, nodes, admit)
+            .await
+            .map_err(|error| match error {
+                RoomAdminError::Refused(error)
+                    if error.condition == Condition::ResourceConstraint =>
+                {
+                    ErrorCode::LimitReached
+                        .refuse("the room has reached its limit of subscribers or members")
+                }
+                RoomAdminError::Refused(error) => (*error).into(),
+                other => to_room_error(other),
+            })
+    }
+
+    async fn unsubscribe(&self, room: &BareJid, account: &BareJid) -> Result<(), AdminError> {
+        self.0
+            .unsubscribe(room, account)
+            .await
+            .map_err(to_room_error)
+    }
+
     async fn create(
         &self,
         room: &str,
-        owner: &str,
+        owner: Option<&str>,
         name: Option<String>,
+        form: Option<DataForm>,
     ) -> Result<(), AdminError> {
-        let (room, owner) = (address("jid", room)?, address("owner", owner)?);
+        let room = address("jid", room)?;
+        let owner = owner.map(|it| address("owner", it)).transpose()?;
         if room.local().is_none() {
             return Err(AdminError::invalid_value(
                 "jid",
@@ -158,9 +237,9 @@ impl rookery_admin::RoomControl for RoomAdmin {
             ));
         }
         self.0
-            .create(&room, &owner, name)
+            .create(&room, owner.as_ref(), name, form.as_ref())
             .await
-            .map_err(to_room_error)
+            .map_err(to_options_error)
     }
 
     async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), AdminError> {
@@ -227,9 +306,6 @@ impl rookery_admin::RoomControl for RoomAdmin {
         self.0
             .configure_room(room, &form)
             .await
-            .map_err(|error| match error {
-                RoomAdminError::Refused(_) => AdminError::invalid_value("options", error),
-                other => to_room_error(other),
-            })
+            .map_err(to_options_error)
     }
 }

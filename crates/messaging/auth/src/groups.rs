@@ -60,6 +60,9 @@ pub struct GroupOptions {
     /// Whether the group is a copy from the host's directory.
     #[prost(bool, tag = "4")]
     pub is_from_directory: bool,
+    /// A note for administrators.
+    #[prost(string, tag = "5")]
+    pub description: String,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -41,6 +41,28 @@ impl AccountManager {
         is_set.then_some(()).ok_or(AccountError::NoSuchAccount)
     }
 
+    /// Replaces a password but not the credential version, so sessions and push registrations stay. FAST tokens and the
+    /// reset link end.
+    pub async fn rotate_password(
+        &self,
+        account: &BareJid,
+        password: String,
+    ) -> Result<(), AccountError> {
+        self.check_is_local(account)?;
+        let new = self.hash(password).await?;
+        let link = vec![AccountRecordWrite::Clear {
+            kind: PASSWORD_RESET,
+        }];
+        if !write_records(&*self.store, account.clone(), link).await?
+            || !self.store.set_credentials(account, new).await?
+        {
+            return Err(AccountError::NoSuchAccount);
+        }
+        self.hooks()
+            .report(HookEvent::PasswordChanged(account.clone()));
+        Ok(())
+    }
+
     /// Replaces a password for an administrator or a reset link. Returns false unless the keys were `expected`.
     pub(crate) async fn reset_password(
         &self,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rookery_stanza::BareJid;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::access::AdminTokenConfig;
 
@@ -22,6 +22,32 @@ pub struct AdminConfig {
     pub accounts: Vec<String>,
     /// The bearer tokens that the administration API accepts.
     pub token: Vec<AdminTokenConfig>,
+    /// ejabberd's HTTP API at `/api` on `[listener.ops]`, for backends that were written for ejabberd.
+    pub ejabberd_api: EjabberdApiConfig,
+}
+
+/// `[admin.ejabberd_api]`: ejabberd's HTTP API at `/api` on `[listener.ops]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct EjabberdApiConfig {
+    /// Whether `/api` is served. It takes the tokens of the administration API.
+    pub enabled: bool,
+    /// The API version, 0 to 3, of a request whose path names none. ejabberd used 0 until 23.10, and its newest version
+    /// since 24.02.
+    #[serde(deserialize_with = "api_version")]
+    #[schemars(range(max = EjabberdApiConfig::NEWEST_VERSION))]
+    pub default_version: u8,
+}
+
+impl EjabberdApiConfig {
+    /// The newest version of the API.
+    pub const NEWEST_VERSION: u8 = 3;
+}
+
+fn api_version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+    let newest = EjabberdApiConfig::NEWEST_VERSION;
+    let version = Some(u8::deserialize(deserializer)?).filter(|it| *it <= newest);
+    version.ok_or_else(|| de::Error::custom(format!("must be from 0 to {newest}")))
 }
 
 /// An entry of `admin.accounts` that is not the JID of an account.

@@ -59,6 +59,16 @@ impl AdminOperations {
         Ok(serde_json::from_value(Value::Object(answer))?)
     }
 
+    /// The id of the node that runs the operations; `None` without a running server.
+    pub fn node_id(&self) -> Option<u64> {
+        self.services.node.as_ref().map(|it| it.id)
+    }
+
+    /// The server's time, in Unix milliseconds.
+    pub fn now(&self) -> u64 {
+        self.services.now()
+    }
+
     /// Answers the request of another node's operation. The answer is empty if the request is unknown.
     pub fn answer_node(&self, request: &[u8]) -> Bytes {
         node_queries::answer(&self.services, request)

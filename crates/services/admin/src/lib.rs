@@ -39,7 +39,7 @@ pub use access::{AdminCaller, AdminRole, AdminTokenError, AdminTokens};
 pub use ad_hoc::ServiceAdministration;
 pub use client::{AdminClient, AdminClientError};
 pub use cluster::ClusterControl;
-pub use config::{AdminConfig, InvalidAdminAccount};
+pub use config::{AdminConfig, EjabberdApiConfig, InvalidAdminAccount};
 pub use error::{AdminError, AdminResult, ErrorCode};
 pub use executor::AdminOperations;
 pub use login_messages::LoginMessageQueue;

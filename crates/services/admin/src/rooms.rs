@@ -1,5 +1,6 @@
 //! Rooms (XEP-0045) as operators see them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use async_trait::async_trait;
@@ -12,6 +13,19 @@ use crate::error::AdminError;
 
 /// The maximum number of rooms in one page.
 pub const MAX_ROOMS_PER_PAGE: usize = 512;
+
+/// The start of the name of a MUC/Sub node. Operations leave it out.
+pub const NODE_PREFIX: &str = "urn:xmpp:mucsub:nodes:";
+/// The MUC/Sub nodes that a room sends events for.
+pub const NODES: [&str; 7] = [
+    "messages",
+    "subject",
+    "presence",
+    "participants",
+    "affiliations",
+    "subscribers",
+    "config",
+];
 
 /// Administration of the rooms of a server or cluster.
 #[async_trait]
@@ -27,9 +41,32 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
     /// Returns a room's settings, occupants and affiliations.
     async fn show(&self, room: &str) -> Result<Room, AdminError>;
 
-    /// Creates a persistent room.
-    async fn create(&self, room: &str, owner: &str, name: Option<String>)
-    -> Result<(), AdminError>;
+    /// Returns the configuration form that a new room starts with.
+    fn default_configuration(&self, room: &str) -> Result<DataForm, AdminError>;
+
+    /// Creates a persistent room, and submits `form` before anybody can join.
+    async fn create(
+        &self,
+        room: &str,
+        owner: Option<&str>,
+        name: Option<String>,
+        form: Option<DataForm>,
+    ) -> Result<(), AdminError>;
+
+    /// Lists the accounts that follow a room.
+    async fn followers(&self, room: &BareJid) -> Result<Vec<Follower>, AdminError>;
+
+    /// Subscribes accounts to a room under these nicknames. With `admit`, first makes them members if the room needs that.
+    async fn subscribe(
+        &self,
+        room: &BareJid,
+        nicks: &BTreeMap<BareJid, String>,
+        nodes: &[String],
+        admit: bool,
+    ) -> Result<(), AdminError>;
+
+    /// Ends an account's subscription to a room, if it has one.
+    async fn unsubscribe(&self, room: &BareJid, account: &BareJid) -> Result<(), AdminError>;
 
     /// Removes all occupants and destroys the room.
     async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), AdminError>;
@@ -73,8 +110,11 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
 /// Finds the rooms that hold data of an account.
 #[async_trait]
 pub trait UserRoomFinder: Send + Sync + fmt::Debug {
-    /// Lists the rooms that the account is affiliated with, has joined, or has written to.
+    /// Lists the rooms that the account is affiliated with, follows, has joined, or has written to.
     async fn rooms_of(&self, account: &BareJid) -> Result<Vec<UserRoom>, AdminError>;
+
+    /// Counts the messages that wait for the account in the logs of its rooms.
+    async fn pending_messages(&self, account: &BareJid) -> Result<u64, AdminError>;
 }
 
 /// An account's relation to a room.
@@ -90,6 +130,28 @@ pub struct UserRoom {
     pub joined: bool,
     /// Whether the room has archived messages of the account. They may have expired or been erased since.
     pub has_messages: bool,
+    /// The nickname under which the account follows the room; absent if it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows_as: Option<String>,
+    /// The account's MUC/Sub nodes; absent if it is no subscriber.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<Vec<String>>,
+    /// The resources that get push notifications for the room.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<String>,
+}
+
+/// An account that gets a room's messages, or push notifications for them, without being in the room.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Follower {
+    /// The account's JID.
+    pub jid: String,
+    /// The account's nickname in the room.
+    pub nick: String,
+    /// The account's MUC/Sub nodes, such as `messages`; null if it follows only for push notifications.
+    pub events: Option<Vec<String>>,
+    /// The resources that get push notifications for the room.
+    pub devices: Vec<String>,
 }
 
 /// A room with its settings, occupants and affiliations.

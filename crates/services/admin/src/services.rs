@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use rookery_auth::{AccountError, AccountManager, FailedLogins};
-use rookery_delivery::{AccountActors, SessionRegistry};
+use rookery_delivery::{AccountActors, FlowControlPermit, SessionRegistry};
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
 use rookery_stanza::{BareJid, Jid, Stanza};
@@ -37,6 +37,12 @@ pub trait SessionControl: Send + Sync + fmt::Debug {
 
     /// Routes stanzas of a host or of a deleted account.
     async fn send(&self, stanzas: Vec<Stanza>);
+
+    /// Routes a stanza, and holds `permit` until it is settled.
+    async fn submit(&self, stanza: Stanza, permit: FlowControlPermit) {
+        self.send(vec![stanza]).await;
+        drop(permit);
+    }
 }
 
 /// Reports why a node is not ready.
@@ -45,8 +51,8 @@ pub trait HealthReporter: Send + Sync + fmt::Debug {
     fn problems(&self) -> Vec<String>;
 }
 
-/// Finds the time of the last logout among an account's records, in Unix milliseconds.
-pub type LastLogoutReader = fn(&[AccountRecord]) -> Result<Option<u64>, StoreError>;
+/// Finds the time of the last logout among an account's records, in Unix milliseconds, and its status.
+pub type LastLogoutReader = fn(&[AccountRecord]) -> Result<Option<(u64, String)>, StoreError>;
 
 /// Services that operations use. The optional parts exist only in a running server.
 #[derive(Debug)]

@@ -36,6 +36,7 @@ const MAX_RECEIVED_BYTES: usize = 4 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The id of the session's own IQ requests.
 const REQUEST_ID: &str = "administration";
+const TIMED_OUT: &str = "no answer came in time; the stanza may still take effect";
 
 const ONE_STANZA: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 1,
@@ -74,8 +75,28 @@ impl AdminServices {
         Ok(credit)
     }
 
+    /// Routes a stanza from an address at `domain` without a session, and waits until it is settled.
+    pub(crate) async fn send_without_session(
+        &self,
+        domain: &str,
+        stanza: Stanza,
+    ) -> AdminResult<()> {
+        let (router, credit) = (self.router()?, self.admit(domain).await?);
+        let settled = HandledStanzaNotifier::new();
+        let permit = credit.take(ONE_STANZA, self.clock.now().into_std());
+        let sent = async {
+            router
+                .submit(stanza, permit.report_when_settled(&settled, 0..1))
+                .await;
+            settled.next().await;
+        };
+        timeout(TIMEOUT, sent)
+            .await
+            .map_err(|_| AdminError::failed(TIMED_OUT))
+    }
+
     /// Sends stanzas as an account, one after the other. Waits until each is stored or delivered, and each request is
-    /// answered. Returns what the session has received.
+    /// answered. Returns what the session has received. A message keeps a `from` that is an address of the account.
     pub(crate) async fn send_as(
         &self,
         account: &BareJid,
@@ -99,9 +120,7 @@ impl AdminServices {
         let session = UserSession::bind(homes, account).await?;
         let sent = timeout(TIMEOUT, session.send_all(stanzas, &credit, self)).await;
         let mut received = session.unbind().await;
-        sent.map_err(|_| {
-            AdminError::failed("no answer came in time; the stanza may still take effect")
-        })??;
+        sent.map_err(|_| AdminError::failed(TIMED_OUT))??;
         received.retain(|it| !(needs_ping && it.id.as_deref() == Some(REQUEST_ID)));
         Ok(received)
     }
@@ -179,6 +198,9 @@ impl<'a> UserSession<'a> {
                     | PresenceType::Unsubscribe
                     | PresenceType::Unsubscribed,
                 ) => self.key.jid.bare().into(),
+                StanzaType::Message(_) => {
+                    stanza.from.take().unwrap_or_else(|| self.key.jid.clone())
+                }
                 _ => self.key.jid.clone(),
             });
             let settled = HandledStanzaNotifier::new();

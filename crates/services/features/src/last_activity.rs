@@ -74,14 +74,14 @@ impl LastActivityFeature {
     }
 }
 
-/// Reads when an account last went offline, in Unix milliseconds, from its records.
+/// Reads when an account last went offline, in Unix milliseconds, and with which status, from its records.
 ///
 /// # Errors
 /// When the record is damaged.
-pub fn last_logout(records: &[AccountRecord]) -> Result<Option<u64>, StoreError> {
+pub fn last_logout(records: &[AccountRecord]) -> Result<Option<(u64, String)>, StoreError> {
     let record = records.iter().find(|record| record.kind == KIND);
     record
-        .map(|it| Ok(LastLogout::from_record(&it.value)?.at))
+        .map(|it| LastLogout::from_record(&it.value).map(|it| (it.at, it.status)))
         .transpose()
 }
 

@@ -22,14 +22,16 @@ const ALLOWED: [(&str, &str); 6] = [
         "viewer support",
         "user_exists list_users search_users show_user list_sessions list_failed_logins list_rooms show_room \
          list_room_options list_reserved_names list_invitations show_motd show_host show_host_usage \
-         list_devices list_user_rooms list_groups list_group_members",
+         list_devices list_user_rooms list_groups list_group_members list_room_followers show_last_logout \
+         count_offline_messages",
     ),
     (
         "support",
         "set_password ban_user unban_user disconnect start_trace show_trace list_contacts set_contact remove_contact \
          list_blocked block unblock show_vcard set_vcard show_private_xml set_private_xml set_affiliation \
          erase_messages kick_occupant configure_room list_files delete_file revoke_invitation create_reset_link \
-         list_pubsub_nodes delete_pubsub_node log_out remove_device add_group_members remove_group_members",
+         list_pubsub_nodes delete_pubsub_node log_out remove_device add_group_members remove_group_members \
+         add_room_subscribers remove_room_subscriber",
     ),
     (
         "",
@@ -37,7 +39,8 @@ const ALLOWED: [(&str, &str); 6] = [
          create_room destroy_room remove_node reserve_name release_name create_invitation set_motd delete_motd \
          post_to_room add_host configure_host set_host_certificate remove_host \
          suspend_host resume_host set_host_quotas set_host_webhook delete_host_webhook export_host \
-         create_token list_tokens revoke_token export_room export_pubsub set_group delete_group check_login link_user",
+         create_token list_tokens revoke_token export_room export_pubsub set_group delete_group check_login link_user \
+         check_password",
     ),
 ];
 

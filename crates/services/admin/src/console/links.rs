@@ -19,7 +19,10 @@ pub(super) fn is_dangerous(operation: &str) -> bool {
 /// The page and the field that a value links to, by the table and the column that show it.
 pub(super) fn target(table: &str, column: &str) -> Option<(&'static str, &'static str)> {
     match (table, column) {
-        ("users" | "members" | "sessions" | "occupants" | "affiliations", "jid" | "users")
+        (
+            "users" | "members" | "sessions" | "occupants" | "followers" | "affiliations",
+            "jid" | "users",
+        )
         | ("contacts", "contact") => Some(("user", "jid")),
         ("rooms", "rooms" | "room" | "jid") => Some(("room", "jid")),
         ("hosts", "hosts" | "host") => Some(("host", "host")),
@@ -49,6 +52,7 @@ pub(super) fn row_action(operation: &str, table: &str) -> Option<RowAction> {
         ),
         ("list_files", _) => ("Delete", "delete_file", &[("file", "file")]),
         ("list_streams", _) => ("Close", "close_streams", &[("domain", "domain")]),
+        ("list_room_followers", _) => ("Unsubscribe", "remove_room_subscriber", &[("user", "jid")]),
         ("show_room", "occupants") => ("Kick", "kick_occupant", &[("nick", "nick")]),
         ("show_room", "affiliations") => (
             "Change",

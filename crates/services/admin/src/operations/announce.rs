@@ -97,6 +97,7 @@ async fn online_users(
 ) -> AdminResult<(Vec<BareJid>, Option<String>)> {
     let after = after.map(|name| format!("{name}@{host}/{}", char::MAX));
     let query = ListSessions {
+        presence: false,
         after,
         limit,
         ..ListSessions::of(host)

@@ -71,6 +71,63 @@ impl Operation for CheckLogin {
     }
 }
 
+/// Check whether a user can log in with a password.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CheckPassword {
+    /// The user's JID.
+    jid: BareAddress,
+    /// The password to try.
+    password: Secret,
+}
+
+/// The result of a password check.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct PasswordCheck {
+    /// False if the password is wrong, the account is banned, or its host is suspended.
+    accepted: bool,
+}
+
+impl Operation for CheckPassword {
+    type Answer = PasswordCheck;
+    const SPEC: OperationSpec =
+        OperationSpec::write("check_password", "password_check", ADMINS).host_field("jid");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<PasswordCheck> {
+        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let status = cx.accounts.status(&account).await?;
+        // An LDAP server takes an empty password for an anonymous login.
+        if self.password.0.is_empty()
+            || status.ban.is_some()
+            || cx.host_control()?.policy(account.domain()).is_suspended
+        {
+            return Ok(PasswordCheck { accepted: false });
+        }
+        match check(
+            cx,
+            &account,
+            &status,
+            Some(self.password),
+            &Steps::recording(),
+        )
+        .await
+        {
+            // The error may name the provider's servers.
+            Err(AccountError::Directory(_)) => {
+                Err(AdminError::failed("the directory is unavailable"))
+            }
+            Err(
+                error @ (AccountError::Store(_)
+                | AccountError::Hashing(_)
+                | AccountError::NoSuchAccount),
+            ) => Err(error.into()),
+            result => Ok(PasswordCheck {
+                accepted: result.is_ok(),
+            }),
+        }
+    }
+}
+
 async fn check(
     cx: &OperationContext<'_>,
     account: &BareJid,

@@ -38,6 +38,8 @@ struct GroupSummary {
     group: String,
     host: String,
     label: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    description: String,
     members: usize,
     /// The groups whose members are in the rosters of this group's members.
     sees: Vec<String>,
@@ -75,6 +77,7 @@ impl Operation for ListGroups {
             }
             .to_owned(),
             label: options.label,
+            description: options.description,
             sees: options.sees,
         };
         let mut groups = all.into_iter().map(summary).collect();
@@ -152,6 +155,8 @@ pub(super) struct SetGroup {
     group: String,
     /// The roster group in which clients show the members. The default is the name.
     label: Option<String>,
+    /// A note for administrators.
+    description: Option<String>,
     /// Further groups whose members this group's members get as contacts.
     #[serde(default)]
     sees: Vec<String>,
@@ -175,6 +180,10 @@ impl Operation for SetGroup {
         let label = self.label.unwrap_or_else(|| name.clone());
         check_text("group", name)?;
         check_text("label", &label)?;
+        let description = self.description.unwrap_or_default();
+        if !description.is_empty() {
+            check_text("description", &description)?;
+        }
         if self.everyone
             && cx
                 .accounts
@@ -206,6 +215,7 @@ impl Operation for SetGroup {
                     ));
                 }
                 let options = &mut groups.entry(name.clone()).or_default().options;
+                options.description = description;
                 (
                     options.label,
                     options.sees,

@@ -68,9 +68,13 @@ impl Operation for SendMessage {
 #[serde(deny_unknown_fields)]
 pub(super) struct SendStanza {
     /// The account or host that sends the stanza. It replaces the stanza's `from`.
-    from: BareAddress,
+    from: AnyAddress,
     /// The stanza. Only an IQ request may lack `to`.
     xml: String,
+    /// Show the recipient exactly `from`, which may then have a resource, be a name without an account, or be a room.
+    /// Replies and bounces go to that address.
+    #[serde(default)]
+    exact_from: bool,
 }
 
 impl Operation for SendStanza {
@@ -80,14 +84,29 @@ impl Operation for SendStanza {
         .command("message", "stanza");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Sent> {
-        let stanza = parse("xml", self.xml.trim().to_owned())?;
+        let mut stanza = parse("xml", self.xml.trim().to_owned())?;
+        stanza.from = None;
+        if self.exact_from {
+            let id = stanza.id.as_deref().unwrap_or_default().to_owned();
+            super::exact_sender::send(cx, &self.from.0, stanza).await?;
+            return Ok(Sent {
+                id,
+                replies: Vec::new(),
+            });
+        }
+        if self.from.0.is_full() {
+            return Err(AdminError::invalid(
+                "from",
+                "the JID must not have a resource",
+            ));
+        }
         if stanza.to.is_none() && !stanza.is_request() {
             return Err(AdminError::invalid("xml", "needs the attribute `to`"));
         }
         if self.from.0.local().is_none() && matches!(stanza.kind, StanzaType::Iq(_)) {
             return Err(AdminError::invalid("from", "must be an account for an IQ"));
         }
-        send(cx, &self.from.0, stanza).await
+        send(cx, &self.from.0.bare(), stanza).await
     }
 }
 
@@ -150,7 +169,7 @@ pub(super) fn check_size(field: &str, message: &Stanza) -> AdminResult<()> {
     fits.ok_or_else(|| AdminError::invalid(field, format!("must fit a stanza of {limit} bytes")))
 }
 
-fn has_rooms(cx: &OperationContext<'_>, domain: &str) -> bool {
+pub(super) fn has_rooms(cx: &OperationContext<'_>, domain: &str) -> bool {
     cx.rooms().is_ok_and(|rooms| rooms.serves(domain))
 }
 
@@ -196,7 +215,7 @@ async fn send(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Admi
 }
 
 /// Sends a stanza as an account, which then counts as used.
-async fn send_for_user(
+pub(super) async fn send_for_user(
     cx: &OperationContext<'_>,
     from: &BareJid,
     stanza: Stanza,

@@ -1,11 +1,13 @@
 //! The operations. To add one, implement [`Operation`](crate::Operation) and list the type in `ALL`.
 
+mod absence;
 mod announce;
 mod bans;
 mod blocking;
 mod cluster;
 mod devices;
 mod directory;
+mod exact_sender;
 mod export;
 mod export_services;
 mod failed_logins;
@@ -21,8 +23,10 @@ mod hosts;
 mod links;
 pub(crate) mod messages;
 mod motd;
+mod presence;
 mod pubsub;
 mod reserved_names;
+mod room_followers;
 mod room_options;
 mod rooms;
 mod roster;
@@ -64,12 +68,15 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<ImportUsers>(),
     AnyOperation::of::<user_details::SearchUsers>(),
     AnyOperation::of::<user_details::ShowUser>(),
+    AnyOperation::of::<absence::ShowLastLogout>(),
+    AnyOperation::of::<absence::CountOfflineMessages>(),
     AnyOperation::of::<bans::BanUser>(),
     AnyOperation::of::<bans::UnbanUser>(),
     AnyOperation::of::<devices::LogOut>(),
     AnyOperation::of::<devices::ListDevices>(),
     AnyOperation::of::<devices::RemoveDevice>(),
     AnyOperation::of::<directory::CheckLogin>(),
+    AnyOperation::of::<directory::CheckPassword>(),
     AnyOperation::of::<directory::LinkUser>(),
     AnyOperation::of::<export::ExportUser>(),
     AnyOperation::of::<unused_users::RemoveUnusedUsers>(),
@@ -115,6 +122,9 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<CreateRoom>(),
     AnyOperation::of::<rooms::DestroyRoom>(),
     AnyOperation::of::<SetAffiliation>(),
+    AnyOperation::of::<room_followers::ListRoomFollowers>(),
+    AnyOperation::of::<room_followers::AddRoomSubscribers>(),
+    AnyOperation::of::<room_followers::RemoveRoomSubscriber>(),
     AnyOperation::of::<rooms::EraseMessages>(),
     AnyOperation::of::<rooms::KickOccupant>(),
     AnyOperation::of::<rooms::PostToRoom>(),

@@ -101,14 +101,39 @@ impl Operation for ConfigureRoom {
         .message("{jid} configured");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        let invalid = |problem: String| AdminError::invalid("options", problem);
         if self.options.is_empty() {
-            return Err(invalid("must not be empty".to_owned()));
+            return Err(AdminError::invalid("options", "must not be empty"));
         }
         let current = cx.rooms()?.configuration(&self.jid.0).await?;
+        let before = cx.rooms()?.show(self.jid.0.as_str()).await?.subject;
+        let OptionChanges { form, subject } =
+            OptionChanges::parse(&self.options, &current, &before)?;
+        if let Some(form) = form {
+            cx.rooms()?.configure(&self.jid.0, form).await?;
+        }
+        if let Some(subject) = subject {
+            cx.rooms()?.post(&self.jid.0, subject).await?;
+        }
+        Ok(Done {})
+    }
+}
+
+/// The requests that apply a list of options.
+pub(super) struct OptionChanges {
+    pub(super) form: Option<DataForm>,
+    pub(super) subject: Option<Stanza>,
+}
+
+impl OptionChanges {
+    pub(super) fn parse(
+        options: &[String],
+        current: &DataForm,
+        current_subject: &str,
+    ) -> AdminResult<Self> {
+        let invalid = |problem: String| AdminError::invalid("options", problem);
         let mut form = DataForm::of_kind(FormType::Submit, FORM_TYPE);
         let mut subject = None;
-        for option in &self.options {
+        for option in options {
             let (name, value) = option
                 .split_once('=')
                 .ok_or_else(|| invalid("each must be OPTION=VALUE".to_owned()))?;
@@ -137,18 +162,11 @@ impl Operation for ConfigureRoom {
                     .push(FormField::new(var).with_value(value.to_owned())),
             }
         }
-        let before = cx.rooms()?.show(self.jid.0.as_str()).await?.subject;
-        let subject = subject
-            .filter(|it| *it != before)
-            .map(subject_change)
-            .transpose()?;
-        if form.fields.iter().any(|it| short_name(it).is_some()) {
-            cx.rooms()?.configure(&self.jid.0, form).await?;
-        }
-        if let Some(subject) = subject {
-            cx.rooms()?.post(&self.jid.0, subject).await?;
-        }
-        Ok(Done {})
+        let subject = subject.filter(|it| *it != current_subject);
+        Ok(Self {
+            form: Some(form).filter(|it| it.fields.iter().any(|it| short_name(it).is_some())),
+            subject: subject.map(subject_change).transpose()?,
+        })
     }
 }
 

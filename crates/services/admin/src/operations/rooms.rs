@@ -4,6 +4,7 @@ use rookery_stanza::{BareJid, MessageType};
 
 use super::messages::{message_with_payload, post};
 use super::prelude::*;
+use super::room_options::OptionChanges;
 use crate::rooms::{MAX_ROOMS_PER_PAGE, Room, UserRoom};
 use crate::values::DomainName;
 
@@ -53,7 +54,7 @@ impl Operation for ListRooms {
     }
 }
 
-/// List the rooms that an account is affiliated with, has joined, or has written to.
+/// List the rooms that an account is affiliated with, follows, has joined, or has written to.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListUserRooms {
@@ -125,10 +126,13 @@ impl Operation for ShowRoom {
 pub struct CreateRoom {
     /// The JID of the new room.
     pub jid: String,
-    /// The JID of the account that owns the room.
-    pub owner: String,
+    /// The JID of the account that owns the room. Without one, only administrators can configure it.
+    pub owner: Option<String>,
     /// The room's display name.
     pub name: Option<String>,
+    /// Options as for `configure_room`. They apply before anybody can join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
 }
 
 impl Operation for CreateRoom {
@@ -138,9 +142,15 @@ impl Operation for CreateRoom {
         .message("{jid} created");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        cx.rooms()?
-            .create(&self.jid, &self.owner, self.name)
+        let rooms = cx.rooms()?;
+        let changes =
+            OptionChanges::parse(&self.options, &rooms.default_configuration(&self.jid)?, "")?;
+        rooms
+            .create(&self.jid, self.owner.as_deref(), self.name, changes.form)
             .await?;
+        if let (Some(subject), Ok(room)) = (changes.subject, BareJid::parse(&self.jid)) {
+            rooms.post(&room, subject).await?;
+        }
         Ok(Done {})
     }
 }

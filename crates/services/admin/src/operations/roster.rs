@@ -18,6 +18,9 @@ pub(super) struct ListContacts {
     /// The maximum number of contacts.
     #[serde(default)]
     limit: PageLimit,
+    /// List the roster as a client gets it: with the contacts of shared groups, and without inbound requests.
+    #[serde(default)]
+    as_client: bool,
 }
 
 /// A page of a roster.
@@ -48,17 +51,37 @@ impl Operation for ListContacts {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ContactPage> {
         cx.check_account(&self.jid.0).await?;
-        let stored = cx
-            .data
-            .store
-            .load_account(&self.jid.0, &[])
-            .await?
-            .unwrap_or_default();
-        let mut contacts: Vec<_> = stored.roster.items.into_iter().map(Contact::from).collect();
+        let mut contacts: Vec<_> = if self.as_client {
+            let query = cx
+                .ask_as(&self.jid.0, IqType::Get, Element::new("query", ns::ROSTER))
+                .await?;
+            query
+                .iter()
+                .flat_map(Element::children)
+                .map(Contact::from_element)
+                .collect()
+        } else {
+            let stored = cx.data.store.load_account(&self.jid.0, &[]).await?;
+            let items = stored.unwrap_or_default().roster.items;
+            items.into_iter().map(Contact::from).collect()
+        };
         contacts.retain(|it| self.after.as_ref().is_none_or(|after| it.contact > *after));
         contacts.sort_by(|one, other| one.contact.cmp(&other.contact));
         let next = cut_page(&mut contacts, self.limit.count(), |it| it.contact.clone());
         Ok(ContactPage { contacts, next })
+    }
+}
+
+impl Contact {
+    fn from_element(item: &Element) -> Self {
+        let attribute = |name| item.attribute(name).map(str::to_owned);
+        Self {
+            contact: attribute("jid").unwrap_or_default(),
+            name: attribute("name"),
+            groups: item.children().map(|it| it.text().into_owned()).collect(),
+            subscription: attribute("subscription").unwrap_or_default(),
+            pending: attribute("ask").iter().map(|_| "out".to_owned()).collect(),
+        }
     }
 }
 
@@ -100,6 +123,9 @@ pub(super) struct SetContact {
     /// Also subscribe the two to each other's presence. The contact must be an account of this server.
     #[serde(default)]
     mutual: bool,
+    /// Set this roster's subscription to `none`, `to`, `from` or `both`, without asking or changing the contact.
+    #[schemars(extend("x-audit" = true))]
+    subscription: Option<String>,
 }
 
 impl Operation for SetContact {
@@ -111,6 +137,18 @@ impl Operation for SetContact {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let (account, contact) = (&self.jid.0, &self.contact.0);
+        let mut item = item(contact);
+        if let Some(state) = self.subscription {
+            if self.mutual || !["none", "to", "from", "both"].contains(&state.as_str()) {
+                return Err(AdminError::invalid(
+                    "subscription",
+                    "must be none, to, from or both, and cannot be combined with mutual",
+                ));
+            }
+            // The account honours this only from an operation's session.
+            item.set_attribute("forced", "true");
+            item.set_attribute("subscription", state);
+        }
         if self.mutual {
             cx.check_host(contact.as_str())?;
             cx.accounts.provision(contact).await?;
@@ -121,7 +159,6 @@ impl Operation for SetContact {
                 ));
             }
         }
-        let mut item = item(contact);
         if let Some(name) = self.name {
             item.set_attribute("name", name);
         }

@@ -4,6 +4,7 @@ use rookery_delivery::{RegisteredSession, SessionCloseReason};
 use rookery_stanza::BareJid;
 
 use super::prelude::*;
+use super::presence::{self, SessionPresence};
 
 /// List sessions in the order of their JIDs.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -18,6 +19,9 @@ pub(super) struct ListSessions {
     /// The maximum number of sessions.
     #[serde(default)]
     pub(super) limit: PageLimit,
+    /// Also show the presence of available sessions, which takes a request to each account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) presence: bool,
 }
 
 /// A page of sessions.
@@ -49,6 +53,8 @@ pub(super) struct Session {
     since: Option<Timestamp>,
     /// The bytes that the client has not yet read or acknowledged.
     queued_bytes: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    presence: Option<SessionPresence>,
 }
 
 impl ListSessions {
@@ -58,6 +64,7 @@ impl ListSessions {
             node: None,
             after: None,
             limit: PageLimit::default(),
+            presence: false,
         }
     }
 }
@@ -68,7 +75,9 @@ impl Operation for ListSessions {
         .host_field("jid")
         .command("session", "list");
 
-    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<SessionPage> {
+    async fn run(mut self, cx: &OperationContext<'_>) -> AdminResult<SessionPage> {
+        // A node of an earlier version would refuse a query with this field.
+        let wants_presence = std::mem::take(&mut self.presence);
         let limit = self.limit.count();
         let NodeRows {
             rows: mut sessions,
@@ -76,6 +85,17 @@ impl Operation for ListSessions {
         } = cx.on_all_nodes(self).await?;
         sessions.sort_by(|one, other| one.jid.cmp(&other.jid));
         let next = cut_page(&mut sessions, limit, |it| it.jid.clone());
+        if wants_presence {
+            let accounts = sessions
+                .iter()
+                .filter_map(|it| it.jid.split('/').next())
+                .map(BareJid::from_prepared)
+                .collect();
+            let mut found = presence::of_accounts(cx, accounts).await?;
+            for session in &mut sessions {
+                session.presence = found.remove(&session.jid);
+            }
+        }
         Ok(SessionPage {
             sessions,
             missing_nodes,
@@ -113,6 +133,7 @@ impl NodeQuery for ListSessions {
             since: connection.as_ref().map(|it| Timestamp::rounded(it.since)),
             client: connection.and_then(|it| it.software).map(String::from),
             queued_bytes: port.queued(),
+            presence: None,
         };
         found.into_iter().map(describe).collect()
     }

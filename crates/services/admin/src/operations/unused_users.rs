@@ -88,7 +88,7 @@ impl RemoveUnusedUsers {
         let Some(stored) = cx.data.store.load_account(&account, kinds::ALL).await? else {
             return Ok(None);
         };
-        last_used = last_used.max((cx.last_logout)(&stored.data)?);
+        last_used = last_used.max((cx.last_logout)(&stored.data)?.map(|(at, _)| at));
         if last_used >= cutoff || last_used.is_none() && !self.include_unknown {
             return Ok(None);
         }

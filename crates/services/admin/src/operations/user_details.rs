@@ -210,13 +210,13 @@ impl Operation for ShowUser {
             groups: cx.accounts.groups_of(account).await?,
             created: status.created.map(Timestamp::rounded),
             last_login: status.last_login.map(Timestamp::rounded),
-            last_logout: (cx.last_logout)(&stored.data)?.map(Timestamp::rounded),
+            last_logout: (cx.last_logout)(&stored.data)?.map(|(at, _)| Timestamp::rounded(at)),
             ban: status.ban.map(Ban::from),
             contacts: stored.roster.items.iter().filter(|it| it.listed).count(),
             archived_messages: log
                 .count(account, ArchiveFilter::default(), MAX_COUNTED_MESSAGES)
                 .await?,
-            offline_messages: log.tail(account).await?.owed,
+            offline_messages: super::absence::offline_messages(cx, account).await?,
             offline_bytes: log.owed_bytes(account).await?,
             record_bytes: stored
                 .data

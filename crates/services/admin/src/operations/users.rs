@@ -102,6 +102,9 @@ pub struct SetPassword {
     pub jid: String,
     /// The new password.
     pub password: Secret,
+    /// Keep the account's sessions and push registrations. Do not use this if the old password was stolen.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_sessions: bool,
 }
 
 impl Operation for SetPassword {
@@ -114,8 +117,14 @@ impl Operation for SetPassword {
         cx.check_sessions_can_end()?;
         let account = cx.accounts.parse_account_jid(&self.jid)?;
         cx.check_may_set_password(&account)?;
-        cx.accounts.set_password(&self.jid, self.password.0).await?;
-        cx.end_sessions(&account).await?;
+        if self.keep_sessions {
+            cx.accounts
+                .rotate_password(&account, self.password.0)
+                .await?;
+        } else {
+            cx.accounts.set_password(&self.jid, self.password.0).await?;
+            cx.end_sessions(&account).await?;
+        }
         Ok(Done {})
     }
 }

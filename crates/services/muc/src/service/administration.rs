@@ -319,7 +319,7 @@ impl MucService {
             loop {
                 match self.configuration(room).await {
                     Ok(stored) if changed.iter().any(|it| !stored.fields.contains(it)) => {
-                        sleep(POLL_INTERVAL).await
+                        sleep(POLL_INTERVAL).await;
                     }
                     // An empty room ends when it is made temporary.
                     Ok(_) | Err(RoomAdminError::NoRoom(_)) => return Ok(()),

@@ -78,11 +78,13 @@ async fn summary(cx: &ConsoleContext<'_>, jid: String) -> Value {
 
 pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
     let room = cx.read("show_room", &[]).await?;
+    let followers = cx.section("Followers", "list_room_followers", &[]).await;
     let mut about = vec!["name", "description", "subject"];
     about.retain(|it| !room.text(it).is_empty());
     let content = html! {
         @if !about.is_empty() { section { dl { (answers::facts(cx, &room, &about)) } } }
         (users(cx, &room, "occupants", &html! {}))
+        (followers)
         (users(cx, &room, "affiliations", &cx.button("Add or ban a user", "set_affiliation", &[])))
         (danger_zone(cx, &["erase_messages", "destroy_room"], &[]))
     };
@@ -90,6 +92,7 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
         badges: html! { @for setting in room.texts("settings") { span.badge { (label(&setting)) } } },
         actions: html! {
             (cx.buttons(&["post_to_room"], &[]))
+            (cx.button("Add subscribers", "add_room_subscribers", &[]))
             @if cx.may("configure_room") { (cx.button("Edit settings", "configure_room", &[])) } @else { (cx.button("Settings", "list_room_options", &[])) }
         },
         ..View::new(room.text("jid"), content)
