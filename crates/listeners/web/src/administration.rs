@@ -1,6 +1,7 @@
 //! HTTP API for the operations of `rookery_admin`: on a local socket for the server's user, and over TCP with a token.
 
 use std::any::Any;
+use std::borrow::Borrow;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,9 +12,10 @@ use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_admin::console::TextPairs;
 use rookery_admin::{
-    AdminCaller, AdminError, AdminOperations, AdminResult, AdminTokens, AnyOperation, ErrorCode,
-    JsonFields, MAX_BODY_BYTES, PATH_PREFIX, openapi,
+    AdminCaller, AdminError, AdminOperations, AdminResult, AdminTokens, AnyOperation,
+    EjabberdApiConfig, ErrorCode, JsonFields, MAX_BODY_BYTES, PATH_PREFIX, openapi,
 };
+use rookery_ejabberd_api::EjabberdApi;
 use rookery_lifecycle::{
     AddressRange, Clock, ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError,
 };
@@ -28,7 +30,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 label! {
     /// Why a request was denied.
-    enum AdminDenialReason("reason") {
+    pub(crate) enum AdminDenialReason("reason") {
         /// The request has no token.
         NoToken = "no_token",
         /// The token is unknown or expired.
@@ -53,6 +55,14 @@ pub struct AdminApi {
     scope: TaskScope,
     denied: CounterFamily<AdminDenialReason>,
     wait: StartStopProgressReporter,
+    /// ejabberd's API, if it is enabled.
+    pub(crate) ejabberd: Option<EjabberdApi>,
+}
+
+/// A failed authentication.
+pub(crate) struct Denial {
+    pub(crate) reason: AdminDenialReason,
+    pub(crate) text: &'static str,
 }
 
 /// User ids of the peer on the local socket and of the server.
@@ -82,6 +92,7 @@ impl AdminApi {
             scope,
             denied,
             wait: StartStopProgressReporter::default(),
+            ejabberd: None,
         }
     }
 
@@ -89,6 +100,14 @@ impl AdminApi {
     /// what it is waiting for.
     pub fn with_wait_status(self, wait: StartStopProgressReporter) -> Self {
         Self { wait, ..self }
+    }
+
+    /// Also serves ejabberd's API, if `config` enables it.
+    pub fn with_ejabberd_api(self, config: &EjabberdApiConfig) -> Self {
+        let ejabberd = config
+            .enabled
+            .then(|| EjabberdApi::new(config.default_version));
+        Self { ejabberd, ..self }
     }
 
     /// Replaces the accepted tokens.
@@ -113,7 +132,11 @@ impl AdminApi {
     }
 
     /// Authenticates the caller.
-    fn authenticate(&self, request: &HttpRequest) -> Result<AdminCaller, HttpResponse> {
+    pub(crate) fn authenticate(
+        &self,
+        request: &HttpRequest,
+        token: Option<&str>,
+    ) -> Result<AdminCaller, Denial> {
         if let Some(user) = request.conn_data::<AdminSocketUids>() {
             if user.id.is_some_and(|id| id == user.owner || id == 0) {
                 return Ok(AdminCaller::local());
@@ -125,12 +148,6 @@ impl AdminApi {
             ));
         }
         let from = self.client_address(request);
-        let shown = request.headers().get(header::AUTHORIZATION);
-        let token = shown.and_then(|value| {
-            // RFC 9110 §11.1: the scheme is case-insensitive.
-            let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-        });
         let tokens = self.tokens.get();
         let Some(token) = token else {
             let missing = if tokens.is_empty() {
@@ -149,18 +166,30 @@ impl AdminApi {
         })
     }
 
-    fn deny(&self, denial: AdminDenialReason, reason: &str) -> HttpResponse {
-        self.denied.of(denial).increment();
-        let reason = reason.to_owned();
-        let mut response = json_response(
-            401,
-            &ErrorCode::Unauthenticated.response(&AdminError::Forbidden { reason }),
-        );
-        response.headers_mut().insert(
-            header::WWW_AUTHENTICATE,
-            header::HeaderValue::from_static("Bearer"),
-        );
-        response
+    fn deny(&self, reason: AdminDenialReason, text: &'static str) -> Denial {
+        self.denied.of(reason).increment();
+        Denial { reason, text }
+    }
+
+    /// Anyone can cause this line, so it has this crate's log target, to which the rate limit applies.
+    pub(crate) fn log_denial(&self, request: &HttpRequest, operation: Option<&str>) {
+        let from = self
+            .client_address(request)
+            .map_or_else(|| "local".to_owned(), |it| it.to_string());
+        tracing::info!(actor = %format_args!("unknown@{from}"), operation, outcome = "unauthenticated", "administration request");
+    }
+
+    /// Counts a request against its caller's share.
+    pub(crate) fn admit(
+        &self,
+        request: &HttpRequest,
+        caller: &AdminCaller,
+    ) -> AdminResult<RequestPermit> {
+        self.shares
+            .admit(match request.conn_data::<AdminSocketUids>() {
+                Some(_) => Share::Local,
+                None => Share::of_token(caller),
+            })
     }
 
     /// The operations, once the node has started.
@@ -203,7 +232,7 @@ impl AdminApi {
         Work: Future<Output = AdminResult<T>> + Send + 'static,
     >(
         &self,
-        permit: RequestPermit,
+        permit: impl Borrow<RequestPermit> + Send + 'static,
         work: impl FnOnce(AdminOperations) -> Work,
     ) -> AdminResult<T> {
         let Some(operations) = self.operations().cloned() else {
@@ -268,15 +297,11 @@ async fn handle_request(
 ) -> HttpResponse {
     let name = http.match_info().query("operation");
     let operation = AnyOperation::named(name);
-    let actor = match administration.authenticate(&http) {
+    let actor = match administration.authenticate(&http, credentials(&http, "bearer")) {
         Ok(actor) => actor,
         Err(denied) => {
-            // Anyone can cause this line, so it has this crate's log target, to which the rate limit applies.
-            let from = administration
-                .client_address(&http)
-                .map_or_else(|| "local".to_owned(), |it| it.to_string());
-            tracing::info!(actor = %format_args!("unknown@{from}"), operation = operation.map(|it| it.spec.name), outcome = "unauthenticated", "administration request");
-            return denied;
+            administration.log_denial(&http, operation.map(|it| it.spec.name));
+            return denial_response(denied.text);
         }
     };
     let Some(operation) = operation else {
@@ -310,14 +335,9 @@ async fn perform(
     http: &HttpRequest,
     payload: web::Payload,
 ) -> AdminResult<JsonFields> {
-    let is_local = http.conn_data::<AdminSocketUids>().is_some();
     let read = async {
         // A body that is being read counts against the share, which so also limits memory.
-        let permit = api.shares.admit(if is_local {
-            Share::Local
-        } else {
-            Share::of_token(&actor)
-        })?;
+        let permit = api.admit(http, &actor)?;
         let fields = if operation.spec.is_mutating {
             json_fields(&read_body(payload, MAX_BODY_BYTES).await?)?
         } else {
@@ -325,14 +345,41 @@ async fn perform(
         };
         AdminResult::Ok((permit, fields))
     };
-    let (permit, fields) = read.await.inspect_err(|error| {
-        let code = serde_json::json!(error.code());
-        tracing::info!(%actor, operation = operation.spec.name, outcome = "refused", code = code.as_str(), token_host = actor.host, "administration request");
-    })?;
+    let (permit, fields) = read
+        .await
+        .inspect_err(|error| log_refusal(&actor, operation.spec.name, error.code()))?;
     api.run_admitted(permit, |all| async move {
         all.perform(&actor, operation, fields).await
     })
     .await
+}
+
+/// Logs a request that was refused before it reached an operation.
+pub(crate) fn log_refusal(actor: &AdminCaller, operation: &str, code: ErrorCode) {
+    let code = serde_json::json!(code);
+    tracing::info!(%actor, operation, outcome = "refused", code = code.as_str(), token_host = actor.host, "administration request");
+}
+
+/// The credentials in the header `Authorization`, if it has this scheme.
+pub(crate) fn credentials<'a>(request: &'a HttpRequest, scheme: &str) -> Option<&'a str> {
+    let value = request.headers().get(header::AUTHORIZATION)?;
+    let (name, credentials) = value.to_str().ok()?.split_once(' ')?;
+    // RFC 9110 §11.1: the scheme is case-insensitive.
+    name.eq_ignore_ascii_case(scheme)
+        .then(|| credentials.trim())
+}
+
+fn denial_response(reason: &str) -> HttpResponse {
+    let reason = reason.to_owned();
+    let mut response = json_response(
+        401,
+        &ErrorCode::Unauthenticated.response(&AdminError::Forbidden { reason }),
+    );
+    response.headers_mut().insert(
+        header::WWW_AUTHENTICATE,
+        header::HeaderValue::from_static("Bearer"),
+    );
+    response
 }
 
 fn error_response(error: &AdminError) -> HttpResponse {
@@ -367,7 +414,7 @@ pub(crate) fn text_pairs(text: &str) -> AdminResult<TextPairs> {
     pairs.map(web::Query::into_inner)
 }
 
-fn json_response(status: u16, body: &impl serde::Serialize) -> HttpResponse {
+pub(crate) fn json_response(status: u16, body: &impl serde::Serialize) -> HttpResponse {
     HttpResponse::build(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
         .insert_header((header::CACHE_CONTROL, "no-store"))
         .json(body)

@@ -11,6 +11,7 @@
 mod administration;
 mod clients;
 mod console;
+mod ejabberd;
 mod health;
 mod heartbeats;
 mod listening;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::administration::{self, AdminApi};
 use crate::console;
+use crate::ejabberd;
 use crate::health::NodeHealth;
 use crate::listening;
 use crate::ops_connections::{self, KEEP_ALIVE, MAX_CONNECTIONS, OpsConnections, REQUEST_TIMEOUT};
@@ -146,6 +147,7 @@ fn routes(sources: OpsListenerDependencies) -> impl FnOnce(&mut web::ServiceConf
             .route("/readyz", get_or_head().to(ready))
             .route("/startupz", get_or_head().to(started))
             .configure(administration::routes)
+            .configure(ejabberd::routes)
             .configure(console::routes);
     }
 }

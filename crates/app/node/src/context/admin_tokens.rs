@@ -14,6 +14,7 @@ impl NodeContext {
         let tokens = usable_tokens(&self.hosts, self.config.admin.token.clone())?;
         let scope = self.scopes.admin.clone();
         let administration = AdminApi::new(tokens, scope, &self.registry)
+            .with_ejabberd_api(&self.config.admin.ejabberd_api)
             .with_wait_status(self.health.wait_status().clone());
         Ok(administration)
     }

@@ -4,6 +4,7 @@ mod access;
 mod ad_hoc;
 mod addresses;
 mod console;
+mod ejabberd_api;
 mod files;
 pub(crate) mod fixture;
 mod grants;
