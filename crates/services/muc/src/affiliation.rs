@@ -1,5 +1,8 @@
 //! Roles and affiliations (XEP-0045 §5), and their wire names.
 
+/// The reason of a membership that ends when an operator ends its subscription.
+pub(crate) const ADMITTED: &str = "Subscribed by an administrator";
+
 /// A user's long-lived association with a room (XEP-0045 §5.2). The variants are ordered by increasing privilege.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Affiliation {

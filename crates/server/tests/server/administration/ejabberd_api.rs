@@ -37,7 +37,7 @@ const COMMANDS: [(&str, &str, &str); 27] = [
     ("viewer", "get_room_affiliation", "ROOM&jid=bob@HOST"),
     (
         "support",
-        "get_roster kick_user ban_account ban_account/v2 unban_account",
+        "get_roster kick_user unban_account ban_account ban_account/v2",
         "USER",
     ),
     ("support", "kick_session", "USER&resource=pc"),
@@ -171,7 +171,7 @@ async fn commands_obey_roles_and_hosts_and_are_audited_without_content() {
             }
             let (status, answer) = get(&server, TENANT, &at("example.org", &path)).await;
             assert_eq!((status, &answer["code"]), (403, &json!(32)), "{path}");
-            for caller in [lowest, TENANT] {
+            for caller in [TENANT, lowest] {
                 let (status, answer) = get(&server, caller, &path).await;
                 assert!(
                     [200, 400, 409].contains(&status),
@@ -321,4 +321,12 @@ async fn concurrent_changes_all_apply_and_both_sides_list_a_subscriber() {
     );
     done(&server, "unsubscribe_room?ROOM&USER").await;
     assert_eq!(followers(), json!([]));
+
+    // Only a membership that was given explicitly outlasts the subscription.
+    let affiliation = || get(&server, TENANT, "get_room_affiliation/v1?ROOM&jid=bob@HOST");
+    assert_eq!(affiliation().await.1, "none");
+    done(&server, "set_room_affiliation?ROOM&USER&affiliation=member").await;
+    assert_eq!(get(&server, TENANT, subscribe).await.0, 200);
+    done(&server, "unsubscribe_room?ROOM&USER").await;
+    assert_eq!(affiliation().await.1, "member");
 }

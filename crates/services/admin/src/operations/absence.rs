@@ -79,5 +79,7 @@ pub(super) async fn offline_messages(
         Some(rooms) => rooms.pending_messages(account).await?,
         None => 0,
     };
-    Ok(cx.data.log.tail(account).await?.owed + in_rooms)
+    // A connected client gets the rooms' messages at once, but its positions are stored with a delay.
+    let is_connected = in_rooms > 0 && super::sessions::is_connected(cx, account).await;
+    Ok(cx.data.log.tail(account).await?.owed + if is_connected { 0 } else { in_rooms })
 }

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-
 use super::prelude::*;
-use super::user_details::CONCURRENT_READS;
 use super::users::MAX_USERS_PER_BATCH;
 use crate::rooms::{Follower, NODE_PREFIX, NODES};
 
@@ -54,7 +51,7 @@ impl Operation for ListRoomFollowers {
 pub(super) struct AddRoomSubscribers {
     /// The room's JID.
     jid: BareAddress,
-    /// The accounts, at most 512.
+    /// The accounts, at most 512. They need not exist yet.
     members: Vec<BareAddress>,
     /// Their nicknames, in the same order. By default their user names.
     #[serde(default)]
@@ -94,12 +91,12 @@ impl Operation for AddRoomSubscribers {
                 format!("must be some of {}", NODES.join(", ")),
             ));
         }
-        stream::iter(self.members.clone())
-            .map(Ok)
-            .try_for_each_concurrent(CONCURRENT_READS, |it| check_subscriber(cx, it))
-            .await?;
         let (mut given, mut nicks) = (self.nicks.into_iter(), BTreeMap::new());
         for BareAddress(account) in self.members {
+            cx.check_host(account.as_str())?;
+            if cx.rooms()?.serves(account.domain()) {
+                return Err(AdminError::invalid("members", "must not be rooms"));
+            }
             let nick = given.next().or_else(|| account.local().map(str::to_owned));
             nicks.insert(account, nick.unwrap_or_default());
         }
@@ -114,20 +111,7 @@ impl Operation for AddRoomSubscribers {
     }
 }
 
-async fn check_subscriber(
-    cx: &OperationContext<'_>,
-    BareAddress(account): BareAddress,
-) -> AdminResult<()> {
-    cx.check_host(account.as_str())?;
-    if cx.is_host(account.domain()) || cx.rooms()?.serves(account.domain()) {
-        // A user who registers a free name would inherit its subscription.
-        cx.accounts.provision(&account).await?;
-        cx.check_account(&account).await?;
-    }
-    Ok(())
-}
-
-/// End an account's MUC/Sub subscription to a room, if it has one. Its affiliation stays.
+/// End an account's MUC/Sub subscription to a room, if it has one. A membership that `admit` gave it ends too.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveRoomSubscriber {

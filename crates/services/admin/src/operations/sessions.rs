@@ -139,6 +139,12 @@ impl NodeQuery for ListSessions {
     }
 }
 
+/// Whether a client of the account is connected to a node that answers.
+pub(super) async fn is_connected(cx: &OperationContext<'_>, account: &BareJid) -> bool {
+    let sessions = cx.on_all_nodes(ListSessions::of(account)).await;
+    sessions.is_ok_and(|it| it.rows.iter().any(|it| it.connected))
+}
+
 fn find(
     node: &LocalNode,
     within: Option<&AnyAddress>,

@@ -149,7 +149,7 @@ pub(super) fn translate(name: &str, value: &str) -> CommandResult<Vec<String>> {
     let mapping = match (name, value) {
         ("subject", _) => Text("subject"),
         // The password itself protects a room, and may be set later.
-        ("subject_author", _) | ("password_protected", "true") => Fixed(""),
+        ("subject_author", _) | ("password_protected", "true") => return Ok(Vec::new()),
         _ => {
             OPTIONS
                 .iter()
@@ -159,7 +159,15 @@ pub(super) fn translate(name: &str, value: &str) -> CommandResult<Vec<String>> {
         }
     };
     let (field, values) = match (mapping, value) {
-        (Fixed(_), _) => return Ok(Vec::new()),
+        (Fixed(fixed), _) => {
+            if value != fixed {
+                tracing::warn!(
+                    option = name,
+                    "a backend sets a room option of ejabberd that has no effect here"
+                );
+            }
+            return Ok(Vec::new());
+        }
         (Text(field), value)
         | (Switch(field, [value, _]), "true")
         | (Switch(field, [_, value]), "false") => (field, vec![value]),

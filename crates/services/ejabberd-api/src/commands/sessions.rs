@@ -60,19 +60,27 @@ pub(super) async fn get_presence(call: &Call) -> CommandResult<Reply> {
 }
 
 pub(super) async fn get_last(call: &Call) -> CommandResult<Reply> {
-    let (jid, now) = (call.arguments.user()?, date::format(call.now()));
+    let jid = call.arguments.user()?;
+    // Libraries do not parse milliseconds.
+    let now = date::format(call.now() / 1000 * 1000);
+    let reply = |time: &str, status: &str| {
+        let time = if time.is_empty() { &now } else { time };
+        Ok(Reply::Json(json!({ "timestamp": time, "status": status })))
+    };
     if is_online(call, jid.clone()).await? {
-        return Ok(Reply::Json(json!({ "timestamp": now, "status": "ONLINE" })));
+        return reply(&now, "ONLINE");
     }
     let last = call
         .perform("show_last_logout", json!({ "jid": jid }))
-        .await
-        .unless(NO_ACCOUNT)?
-        .unwrap_or_default();
-    Ok(Reply::Json(match last.text("last_logout") {
-        "" => json!({ "timestamp": now, "status": "NOT FOUND" }),
-        time => json!({ "timestamp": time, "status": last.text("status") }),
-    }))
+        .await;
+    match last.unless(NO_ACCOUNT)? {
+        None => reply(&now, "NOT FOUND"),
+        Some(last) if last.field("last_logout").is_null() => {
+            let user = call.perform("show_user", json!({ "jid": jid })).await?;
+            reply(user.text("created"), "Registered but didn't login")
+        }
+        Some(last) => reply(last.text("last_logout"), last.text("status")),
+    }
 }
 
 pub(super) async fn kick_user(call: &Call) -> CommandResult<Reply> {

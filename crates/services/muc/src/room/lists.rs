@@ -12,7 +12,7 @@ use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
 use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
-use crate::affiliation::{Affiliation, Role};
+use crate::affiliation::{ADMITTED, Affiliation, Role};
 use crate::ns;
 
 /// Maximum number of `<item/>` elements in one `muc#admin` request.
@@ -197,7 +197,7 @@ impl Room {
         split: &mut RoomIqEffectCollector<'_>,
     ) {
         let before = self.affiliations.of(account);
-        entry.reason = None;
+        entry.reason = decision.reason.clone().filter(|it| it == ADMITTED);
         if entry.affiliation == Affiliation::Outcast {
             entry.reason.clone_from(&decision.reason);
             // §9.1: a banned user loses the reserved nickname.

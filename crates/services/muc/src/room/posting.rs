@@ -52,21 +52,23 @@ impl Room {
         self.pseudonym(&format!("{author}\0{id}"))
     }
 
-    /// The sender of a groupchat message: an occupant (XEP-0045 §7.4), or the author of a marked post.
+    /// The sender of a groupchat message: an occupant (XEP-0045 §7.4), the author of a marked post, or a subscriber.
     pub(super) fn sender_of(
         &self,
         message: &Stanza,
         from: &Jid,
     ) -> Result<Occupant, Box<StanzaError>> {
-        self.participant(from).or_else(|not_joined| {
+        self.occupant(from).cloned().or_else(|_| {
             let mark = message.child("post", ns::POST).ok().flatten();
             // The hashes are compared, so that the time taken reveals nothing about the proof.
             let is_valid = |mark: &Element| {
                 self.pseudonym(mark.attribute("proof").unwrap_or_default())
                     == self.pseudonym(&self.post_proof(message, &from.bare()))
             };
-            let mark = mark.filter(is_valid).ok_or(not_joined)?;
-            self.author_of_post(&from.bare(), mark.attribute("nick"))
+            match mark.filter(is_valid) {
+                Some(mark) => self.author_of_post(&from.bare(), mark.attribute("nick")),
+                None => self.participant(from),
+            }
         })
     }
 
@@ -87,7 +89,9 @@ impl Room {
             });
         }
         let reserved = self.affiliations.get(account).nick;
+        let subscriber = self.subscriber(account);
         let nick = nick
+            .or(subscriber.as_ref().map(Occupant::nick))
             .or(present.map(Occupant::nick))
             .or(reserved.as_deref())
             .or(account.local());

@@ -210,7 +210,7 @@ impl MucService {
         affiliation: Affiliation,
     ) -> Result<(), RoomAdminError> {
         let mut copy = self.read_served(room).await?;
-        let query = affiliation_query(user, affiliation);
+        let query = affiliation_query(user, affiliation, None);
         match self.ask_copy(&mut copy, IqType::Set, query.clone()) {
             Err(RoomAdminError::Refused(error)) if error.condition == Condition::Conflict => {
                 return Err(RoomAdminError::LastOwner(user.clone()));
@@ -398,9 +398,14 @@ pub(super) fn reply_in(effects: Vec<RoomEffect>) -> Result<Option<Element>, Room
     }
 }
 
-pub(super) fn affiliation_query(user: &BareJid, affiliation: Affiliation) -> Element {
+pub(super) fn affiliation_query(
+    user: &BareJid,
+    affiliation: Affiliation,
+    reason: Option<&str>,
+) -> Element {
     let item = Element::new("item", ns::ADMIN)
         .with_attribute("jid", user.to_string())
         .with_attribute("affiliation", affiliation.as_str());
-    Element::new("query", ns::ADMIN).with_child(item)
+    let reason = reason.map(|it| Element::new("reason", ns::ADMIN).with_text(it));
+    Element::new("query", ns::ADMIN).with_child(reason.into_iter().fold(item, Element::with_child))
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rookery_archive::followers::FollowerRecord;
 use rookery_delivery::{HookEvent, RoomChange, RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::data_form::DataForm;
-use rookery_stanza::payload::mucsub::NAMESPACE as MUCSUB;
+use rookery_stanza::payload::mucsub::{EventNode, EventNodes, NAMESPACE as MUCSUB};
 use rookery_stanza::{BareJid, Condition, IqType};
+use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome,
     StoredEntityKind, WriteFencingToken,
@@ -18,9 +20,13 @@ use super::administration::{
     POLL_INTERVAL, REQUEST_TIMEOUT, affiliation_query, operator_request, reply_in,
 };
 use super::{MucService, RoomAdminError};
-use crate::affiliation::Affiliation;
+use crate::affiliation::{ADMITTED, Affiliation};
 use crate::ns;
+use crate::room::record::AffiliationRecord;
 use crate::room::{Room, RoomInputOutcome};
+
+/// A subscriber's nickname and nodes.
+type Subscription = Option<(String, EventNodes)>;
 
 impl MucService {
     /// Returns the configuration form that a new room starts with.
@@ -104,7 +110,8 @@ impl MucService {
                 Err(RoomAdminError::Refused(error))
                     if admit && error.condition == Condition::RegistrationRequired =>
                 {
-                    let membership = affiliation_query(account, Affiliation::Member);
+                    let membership =
+                        affiliation_query(account, Affiliation::Member, Some(ADMITTED));
                     self.ask_copy(&mut copy, IqType::Set, membership.clone())?;
                     queries.push(membership);
                     self.ask_copy(&mut copy, IqType::Set, subscribe.clone())?
@@ -113,11 +120,20 @@ impl MucService {
             };
             queries.push(subscribe);
         }
-        self.change_subscribers(&copy, queries, &|it| nicks.contains_key(it))
-            .await
+        let nodes: EventNodes = nodes
+            .iter()
+            .filter_map(|it| EventNode::from_name(it))
+            .collect();
+        // The copy has normalised the nicknames.
+        let followers = copy.overview().followers.into_iter();
+        let expected = followers
+            .filter(|it| nicks.contains_key(&it.account))
+            .map(|it| (it.account, Some((it.nick, nodes))))
+            .collect();
+        self.change_subscribers(room, queries, expected).await
     }
 
-    /// Ends an account's subscription, if it has one.
+    /// Ends an account's subscription, if it has one, and the membership that came with it.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
@@ -126,34 +142,60 @@ impl MucService {
         room: &BareJid,
         account: &BareJid,
     ) -> Result<(), RoomAdminError> {
-        let mut copy = self.read_served(room).await?;
-        let query = Element::new("unsubscribe", MUCSUB).with_attribute("jid", account.to_string());
-        self.ask_copy(&mut copy, IqType::Set, query.clone())?;
-        match self
-            .change_subscribers(&copy, vec![query], &|it| it == account)
-            .await
-        {
-            // A temporary room ends with its last subscriber.
-            Err(RoomAdminError::NoRoom(_)) => Ok(()),
-            other => other,
+        self.check_exists(room).await?;
+        self.check_served(room)?;
+        let entry = self
+            .record_of::<AffiliationRecord>(room, AffiliationRecord::KIND, account)
+            .await?
+            .map(AffiliationRecord::into_entry);
+        if entry.is_some_and(|it| {
+            it.affiliation == Affiliation::Member && it.reason.as_deref() == Some(ADMITTED)
+        }) {
+            match self.affiliate(room, account, Affiliation::None).await {
+                // A temporary room ends with its last subscriber.
+                Err(RoomAdminError::NoRoom(_)) => return Ok(()),
+                other => other?,
+            }
         }
+        let query = Element::new("unsubscribe", MUCSUB).with_attribute("jid", account.to_string());
+        self.change_subscribers(room, vec![query], vec![(account.clone(), None)])
+            .await
     }
 
-    /// Sends requests in order, and waits until the affected accounts' stored subscriptions are those of `expected`.
+    async fn record_of<Record: VersionedRecord>(
+        &self,
+        room: &BareJid,
+        kind: &'static str,
+        account: &BareJid,
+    ) -> Result<Option<Record>, RoomAdminError> {
+        let store = &self.context()?.store.store;
+        let record = store
+            .read_data(room, kind, Some(account.as_str()))
+            .await?
+            .pop();
+        Ok(record
+            .map(|it| Record::from_record(&it.value))
+            .transpose()?)
+    }
+
+    async fn stored_subscription(
+        &self,
+        room: &BareJid,
+        account: &BareJid,
+    ) -> Result<Subscription, RoomAdminError> {
+        let record = self
+            .record_of::<FollowerRecord>(room, FollowerRecord::KIND, account)
+            .await?;
+        Ok(record.and_then(|it| Some((it.nick, EventNodes(it.nodes?)))))
+    }
+
+    /// Sends requests in order, and waits until the expected subscriptions are stored.
     async fn change_subscribers(
         &self,
-        expected: &Room,
+        room: &BareJid,
         queries: Vec<Element>,
-        is_affected: &(dyn Fn(&BareJid) -> bool + Sync),
+        expected: Vec<(BareJid, Subscription)>,
     ) -> Result<(), RoomAdminError> {
-        let subscriptions = |room: &Room| {
-            let followers = room.overview().followers.into_iter();
-            followers
-                .filter(|it| is_affected(&it.account))
-                .filter_map(|it| Some((it.account, (it.nick, it.nodes?))))
-                .collect::<BTreeMap<_, _>>()
-        };
-        let (room, expected) = (expected.jid(), subscriptions(expected));
         let mut requests = Vec::new();
         for query in queries {
             let content = RoutedPayload::One(operator_request(room, IqType::Set, query)?, None);
@@ -166,8 +208,10 @@ impl MucService {
             if let Some(passing) = self.context()?.inlet.submit_with_backpressure(requests) {
                 passing.await;
             }
-            while subscriptions(&self.read(room).await?) != expected {
-                sleep(POLL_INTERVAL).await;
+            for (account, subscription) in expected {
+                while self.stored_subscription(room, &account).await? != subscription {
+                    sleep(POLL_INTERVAL).await;
+                }
             }
             Ok(())
         };
