@@ -181,6 +181,9 @@ impl SessionActor {
         ctx: &mut SessionActixContext,
     ) {
         if self.is_detach_report_due() {
+            if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
+                detached.is_reported_to_home &= !batch.iter().any(is_message);
+            }
             return;
         }
         let messages: Vec<_> = batch.into_iter().filter(is_message).collect();

@@ -4,6 +4,7 @@
 //! (XEP-0049) reads and changes the same bookmarks. Anything else in its `<storage/>` element stays
 //! in private storage. Existing legacy bookmarks are imported on the first request to the PEP node.
 
+use rookery_extension::FeatureAction;
 use rookery_pubsub::{
     PubsubItem, PubsubNodeChange, PubsubNodeMap, PubsubRequestProcessor, all_items,
 };
@@ -179,6 +180,15 @@ pub(crate) async fn replace(
         }
     }
     Ok(change.replacing(changed, gone))
+}
+
+/// Stops the push for a room whose bookmark was deleted or had `autojoin` turned off. Clients then leave it (XEP-0402).
+pub(crate) fn leave_action(room: &str, bookmark: Option<&Element>) -> Option<FeatureAction> {
+    let is_left = bookmark.is_none_or(|it| matches!(it.attribute("autojoin"), Some("false" | "0")));
+    Jid::parse(room)
+        .ok()
+        .filter(|_| is_left)
+        .map(FeatureAction::UnfollowRoom)
 }
 
 #[cfg(test)]

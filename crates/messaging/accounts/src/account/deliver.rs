@@ -23,6 +23,7 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let (stanza, recovery) = (message.stanza, message.recovery);
+        self.note_room_message(to, &stanza);
         if self.is_any_behind() {
             // Start the delivery of offline messages first, so that this one does not overtake them.
             self.choose_offline_recipient();

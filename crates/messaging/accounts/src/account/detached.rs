@@ -31,6 +31,9 @@ impl Account {
         session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
+        if was_connected {
+            self.settle_room_positions(id, &waiting);
+        }
         self.take_room_messages(&mut waiting, was_connected, cx, step);
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.recovery.row();
@@ -47,6 +50,9 @@ impl Account {
         let messages: Vec<_> = messages.collect();
         self.report_pending(&messages, cx, step);
         self.notify_of_expected(cx, step);
+        if was_connected {
+            self.store_room_positions(step);
+        }
     }
 
     /// Lets features send a push notification when a disconnected session expires while it is in rooms on other

@@ -78,7 +78,7 @@ impl Account {
             }
             (AccountStoreOperation::Read(_), _) => self.page_failed(),
             (AccountStoreOperation::ReadRooms(_), StoreOperationResult::RoomPage(page)) => {
-                self.rooms_read(Some(&page), cx, step)
+                self.rooms_read(Some(&page), cx, step);
             }
             (AccountStoreOperation::ReadRooms(_), _) => self.rooms_read(None, cx, step),
             (
@@ -109,6 +109,7 @@ impl Account {
                 StoreOperationResult::Refused | StoreOperationResult::Failed,
             ) => {
                 tracing::warn!(account = %update.account, "a background update of an account's stored data may be lost: the store refused or failed the write");
+                self.retry_room_records(step);
             }
             (_, StoreOperationResult::Refused) => step.append(refused),
             (_, StoreOperationResult::Done) => step.append(then),

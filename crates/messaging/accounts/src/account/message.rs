@@ -50,9 +50,11 @@ impl Account {
         }
         match self.recipients(&stanza, kind, cx) {
             MessageRecipients::Sessions(to) => self.message_for(to, stanza, arrival, cx, step),
-            MessageRecipients::Bounce => step
-                .next_effects()
-                .bounce(stanza, Condition::ServiceUnavailable),
+            MessageRecipients::Bounce => {
+                self.wake_for_bounced(&stanza, cx, step);
+                step.next_effects()
+                    .bounce(stanza, Condition::ServiceUnavailable);
+            }
             MessageRecipients::Ignored => step.next_effects().ignore(&stanza),
         }
     }

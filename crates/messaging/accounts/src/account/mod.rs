@@ -71,9 +71,7 @@ mod window;
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_delivery::SessionId;
-use rookery_extension::{
-    AccountData as _, FeatureStateMap, InstalledFeatures, RoomServices, VirtualHost, VirtualHosts,
-};
+use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
@@ -235,8 +233,9 @@ impl Account {
             self.directed = directed::DirectedPresence::read(&self.jid, &state.data);
             self.owed.update_from_tail(tail);
             self.writer.continue_after(tail.last);
+            let services = self.room_services_after_load(&state.data);
             self.feature_state.replace_account_data(kept);
-            self.set_room_services(RoomServices::read(&state.data).unwrap_or_default());
+            self.set_room_services(services);
         }
     }
 

@@ -103,6 +103,13 @@ impl Subscription {
         })
     }
 
+    /// Whether the subscription is still among the `current` ones, which are sorted by room.
+    pub fn is_among(&self, current: &[Self]) -> bool {
+        current
+            .binary_search_by(|it| (&it.room, it.since).cmp(&(&self.room, self.since)))
+            .is_ok()
+    }
+
     /// The subscriber's part of the room's log above a sort key.
     fn range_after(&self, order: u64) -> ArchiveRange {
         ArchiveRange {

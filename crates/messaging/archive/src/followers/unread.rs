@@ -52,6 +52,20 @@ pub struct UnreadPage {
 }
 
 impl UnreadQuery {
+    async fn subscriptions(
+        &self,
+        store: &dyn AccountDataStore,
+        account: &BareJid,
+        rooms: &BTreeSet<BareJid>,
+    ) -> Result<Vec<Subscription>, StoreError> {
+        if rooms.len() <= MAX_SINGLE_READS {
+            return Subscription::read(store, rooms.iter().cloned().collect(), account).await;
+        }
+        let mut found = Subscription::find(store, &self.domains, account).await?;
+        found.retain(|it| rooms.contains(&it.room));
+        Ok(found)
+    }
+
     /// Reads the account's subscriptions, and then a page of their rooms' logs.
     ///
     /// # Errors
@@ -62,21 +76,13 @@ impl UnreadQuery {
         account: &BareJid,
     ) -> Result<UnreadPage, StoreError> {
         let store = &*entities.store;
-        let all = || Subscription::find(store, &self.domains, account);
         let (subscriptions, stored) = match &self.rooms {
             RoomsToRead::All => {
-                let (found, stored) = try_join(all(), stored_positions(store, account)).await?;
+                let all = Subscription::find(store, &self.domains, account);
+                let (found, stored) = try_join(all, stored_positions(store, account)).await?;
                 (found, Some(stored))
             }
-            RoomsToRead::Some(rooms) if rooms.len() > MAX_SINGLE_READS => {
-                let mut found = all().await?;
-                found.retain(|it| rooms.contains(&it.room));
-                (found, None)
-            }
-            RoomsToRead::Some(rooms) => (
-                Subscription::read(store, rooms.iter().cloned().collect(), account).await?,
-                None,
-            ),
+            RoomsToRead::Some(rooms) => (self.subscriptions(store, account, rooms).await?, None),
         };
         let range = |it: &Subscription| {
             let (key, stored) = (
@@ -88,8 +94,20 @@ impl UnreadQuery {
         };
         let ranges: Vec<_> = subscriptions.iter().map(range).collect();
         let end = ArchivePageDirection::Oldest;
-        let messages =
+        let mut messages =
             MergedPage::read(&*entities.log, &ranges, end, self.limit, self.bytes).await?;
+        // A ban and a later message may have been stored between the two reads.
+        let rooms = messages
+            .rows
+            .iter()
+            .filter_map(|(index, _)| Some(subscriptions.get(*index)?.room.clone()))
+            .collect();
+        let current = self.subscriptions(store, account, &rooms).await?;
+        messages.rows.retain(|(index, _)| {
+            subscriptions
+                .get(*index)
+                .is_some_and(|it| it.is_among(&current))
+        });
         Ok(UnreadPage {
             subscriptions,
             stored,

@@ -71,6 +71,17 @@ impl RoomUpdate {
 
     /// Builds the update, without a recipient. An event's wrapper gets the `id`.
     pub fn to_stanza(&self, room: &BareJid, id: &str, stanzas: &[Stanza]) -> Stanza {
+        self.to_shared_stanza(room, id, stanzas, &[])
+    }
+
+    /// Like [`Self::to_stanza`], with a nickname and resources of their own for some recipients.
+    pub fn to_shared_stanza(
+        &self,
+        room: &BareJid,
+        id: &str,
+        stanzas: &[Stanza],
+        individual: &[(Jid, Self)],
+    ) -> Stanza {
         let is_live = matches!(
             self.kind,
             RoomUpdateKind::Event {
@@ -96,11 +107,15 @@ impl RoomUpdate {
         let mut update = Stanza::iq(IqType::Result, id).with_from(room.to_jid());
         update.add_written(NAMESPACE, name, |out| {
             out.extend_from_slice(format!("<{name} xmlns='{NAMESPACE}'{attributes}>").as_bytes());
-            let nick = self.nick.iter().map(|it| ("nick", it));
-            for (name, text) in nick.chain(self.joined.iter().map(|it| ("joined", it))) {
-                Element::new(name, NAMESPACE)
-                    .with_text(text)
-                    .write(NAMESPACE, out);
+            for detail in self.details() {
+                detail.write(NAMESPACE, out);
+            }
+            for (to, header) in individual {
+                for detail in header.details() {
+                    detail
+                        .with_attribute("for", to.to_string())
+                        .write(NAMESPACE, out);
+                }
             }
             for stanza in stanzas {
                 write_nested(&ForwardedStanza::new(stanza).stanza, out);
@@ -110,7 +125,13 @@ impl RoomUpdate {
         update
     }
 
-    /// Parses an update into its header and its stanzas.
+    fn details(&self) -> impl Iterator<Item = Element> {
+        let nick = self.nick.iter().map(|it| ("nick", it));
+        nick.chain(self.joined.iter().map(|it| ("joined", it)))
+            .map(|(name, text)| Element::new(name, NAMESPACE).with_text(text))
+    }
+
+    /// Parses an update into the header for its recipient, and its stanzas.
     pub fn parse(stanza: &Stanza) -> Option<(Self, Vec<Stanza>)> {
         let (xml, namespaces) = (stanza.payload(), StreamNamespaces::with_default(ns::CLIENT));
         let top = read_outline(xml, &namespaces, &NO_LIMITS).ok()?;
@@ -130,18 +151,15 @@ impl RoomUpdate {
         let mut stanzas = Vec::new();
         for child in &top.children {
             let xml = xml.slice(child.range.clone());
-            let text = || {
-                Some(
-                    Element::parse(&xml, &namespaces, &NO_LIMITS)
-                        .ok()?
-                        .text()
-                        .into_owned(),
-                )
-            };
-            match child.name {
-                "nick" => update.nick = Some(text()?),
-                "joined" => update.joined.push(text()?),
-                _ => stanzas.push(Stanza::parse_trusted(xml).ok()?),
+            if child.namespace != NAMESPACE {
+                stanzas.push(Stanza::parse_trusted(xml).ok()?);
+                continue;
+            }
+            let detail = Element::parse(&xml, &namespaces, &NO_LIMITS).ok()?;
+            match (child.name, detail.attribute("for")) {
+                (_, to @ Some(_)) if to != stanza.to.as_ref().map(Jid::as_str) => {}
+                ("nick", _) => update.nick = Some(detail.text().into_owned()),
+                _ => update.joined.push(detail.text().into_owned()),
             }
         }
         Some((update, stanzas))
@@ -149,7 +167,7 @@ impl RoomUpdate {
 }
 
 /// Builds an account's request that a room wakes the resource `phone` while that is away, or no longer does. A bare JID
-/// stands for all of the account's resources.
+/// stands for the account's resources that are not in the room.
 pub fn follow_request(phone: &Jid, room: &BareJid, follows: bool) -> Stanza {
     Stanza::presence(PresenceType::Probe)
         .with_from(phone.clone())
@@ -187,7 +205,9 @@ mod tests {
                 RoomUpdateKind::Event { node: EventNode::Config, is_stored: flag },
             ] {
                 let update = RoomUpdate { kind, nick: texts.first().cloned(), joined: texts.clone() };
-                let stanza = update.to_stanza(&BareJid::parse("room@muc.example").unwrap(), "id", &sent);
+                let [room, to, other] = ["room@muc.example", "a@example", "b@example"].map(|it| Jid::parse(it).unwrap());
+                let individual = [(to.clone(), update.clone()), (other, update.clone())];
+                let stanza = RoomUpdate::new(kind).to_shared_stanza(&room.bare(), "id", &sent, &individual).with_to(to);
                 let stanza = ForwardedStanza::new(&stanza).stanza().unwrap();
                 prop_assert!(RoomUpdate::matches(&stanza));
                 let (header, received) = RoomUpdate::parse(&stanza).unwrap();

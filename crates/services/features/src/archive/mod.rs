@@ -11,6 +11,7 @@ mod config;
 mod preferences;
 mod query;
 pub mod retention;
+mod rooms;
 #[cfg(test)]
 mod tests;
 

@@ -4,26 +4,22 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_archive::followers::{SubscribedArchives, Subscription};
 use rookery_archive::query::{ArchiveOwnerAndRequester, ArchiveQueryLimits};
 use rookery_archive::reader::{ArchiveReader, metadata};
 use rookery_extension::{
-    FeatureStateMap, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
-    ResultMessageStream, RoomServices,
+    IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, ResultMessageStream,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery, form};
-use rookery_stanza::{BareJid, Condition, Jid, StanzaError, ns};
+use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_storage::AccountDataStore;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::records::to_stanza_error;
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 
-use super::preferences::archives_room;
+use super::rooms::answer_with_rooms;
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
 use crate::FeatureDependencies;
-use crate::blocking::UserBlockList;
 
 /// Answers archive queries (XEP-0313 §4).
 pub(super) struct ArchiveQueryHandler {
@@ -118,32 +114,17 @@ impl ArchiveQueryHandler {
             let began = clock.now();
             let refused =
                 |_: &StanzaError| metrics.queries.of(ArchiveQueryOutcome::Refused).increment();
-            let subscriptions = subscriptions(&*store, &account, &state)
-                .await
-                .inspect_err(refused)?;
-            let is_blocked = &|jid: &Jid| {
-                state
-                    .get::<UserBlockList>()
-                    .is_some_and(|it| it.blocks(jid))
-            };
             let reader = ArchiveReader {
-                subscribed: subscriptions
-                    .as_ref()
-                    .map(|subscriptions| SubscribedArchives {
-                        log: &*log,
-                        account: &account,
-                        subscriptions,
-                        is_blocked,
-                    }),
                 log: &*log,
                 parties: ArchiveOwnerAndRequester {
                     archive: &account,
                     requester: &requester,
                 },
+                subscribed: None,
                 limits,
                 edit: |result, _| result,
             };
-            let found = reader.answer(query).await;
+            let found = answer_with_rooms(reader, query, &*store, &state).await;
             metrics.duration.observe(clock.now() - began);
             let mut found = found.inspect_err(refused)?;
             let messages = found.len();
@@ -158,26 +139,6 @@ impl ArchiveQueryHandler {
             sent.map(|()| Some(found.finish().to_element()))
         }))
     }
-}
-
-/// Finds the subscriptions whose messages belong in the account's archive; `None` if it has never subscribed to a room.
-async fn subscriptions(
-    store: &dyn AccountDataStore,
-    account: &BareJid,
-    state: &FeatureStateMap,
-) -> Result<Option<Vec<Subscription>>, StanzaError> {
-    let Some(RoomServices(domains)) = state.get() else {
-        return Ok(None);
-    };
-    let mut found = Subscription::find(store, domains, account)
-        .await
-        .map_err(|it| to_stanza_error(&it))?;
-    let blocked = state.get::<UserBlockList>();
-    found.retain(|it| {
-        archives_room(it.room.as_jid(), state)
-            && blocked.is_none_or(|list| !list.blocks(it.room.as_jid()))
-    });
-    Ok(Some(found))
 }
 
 // === impl ArchiveMetadataHandler ===

@@ -88,18 +88,16 @@ pub(super) async fn apply_changes(
                     writes.push(kept.chats.clear());
                 }
                 let (items, gone) = change.items();
-                let left = gone.iter().filter_map(|id| Jid::parse(id).ok());
-                after.extend(left.map(FeatureAction::UnfollowRoom));
                 let items = items.iter().map(|item| (&*item.id, item.payload.as_ref()));
                 for (chat, bookmark) in items.chain(gone.into_iter().map(|id| (id, None))) {
                     writes.extend(kept.chats.change(chat, bookmark));
+                    after.extend(bookmarks::leave_action(chat, bookmark));
                 }
                 let chats = FeatureStateUpdate::new(kept.chats.clone().or_none());
                 before.push(FeatureAction::UpdateState(chats));
             }
             displayed::NODE => {
-                let items = change.items().0.into_iter();
-                let shown = items.filter_map(|item| {
+                let shown = change.items().0.into_iter().filter_map(|item| {
                     displayed::displayed_action(account, &item.id, item.payload.as_ref()?)
                 });
                 after.extend(shown);

@@ -341,7 +341,7 @@ impl LoadedRoom {
                 retractions: decided.retraction.into_iter().collect(),
                 destroys: decided.destroys,
             },
-            ends_batch: decided.destroys,
+            ends_batch: decided.destroys || decided.ends_subscription,
             destroys_room: decided.destroys,
             effects: decided.effects,
             ..RoomWritesAndActions::default()

@@ -220,7 +220,11 @@ impl Room {
             .fold(x, |x, code| x.with_child(status_element(*code)));
         let message = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
         let message = message.with_payload(x);
-        step.publish(self.event(EventNode::Config, |_| true, || message.clone()));
+        step.publish(self.event(
+            EventNode::Config,
+            |_| true,
+            || message.clone().with_id(self.time.to_string()),
+        ));
         step.fan_out(message, self.occupants.client_jids());
     }
 

@@ -57,6 +57,15 @@ impl Room {
             Some(Condition::ServiceUnavailable) if self.has_late_departure(from, now) => {
                 step.effects.push(RoomEffect::CheckSession(from.clone()));
             }
+            // A subscriber's server reports that the account no longer exists.
+            Some(Condition::Gone | Condition::ItemNotFound)
+                if from.is_bare()
+                    && self.occupants.of(from).is_none()
+                    && self.followers.subscription(from).is_some() =>
+            {
+                self.remove_follower(&from.bare(), step);
+                self.destroy_if_empty(from, step);
+            }
             Some(Condition::ResourceConstraint) => self.remove_overloaded_client(from, now, step),
             Some(condition) if !is_unreachable(condition) => {}
             _ => {

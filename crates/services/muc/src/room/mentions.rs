@@ -37,7 +37,7 @@ impl Room {
         members.extend(self.affiliations.notified_of_all().cloned());
         let is_away = |account: &&BareJid| {
             **account != sender.account
-                && self.followers.subscription(account.as_jid()).is_none()
+                && !self.followers.gets_messages(account)
                 && self.has_occupant_access(account.as_jid())
                 && self.occupants.of_account(account).next().is_none()
         };

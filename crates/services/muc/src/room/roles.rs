@@ -54,6 +54,10 @@ impl Room {
             self.affiliation(from),
             self.affiliations.of(&occupant.account),
         );
+        let is_storable = self.settings.messaging.is_moderated && role < Role::Moderator;
+        if occupant.clients.is_empty() && role != Role::None && !is_storable {
+            return refuse(Condition::NotAcceptable);
+        }
         let is_admin = own >= Affiliation::Admin;
         match role {
             // Nobody may kick a user with a higher affiliation (§8.2), and only an admin may kick a

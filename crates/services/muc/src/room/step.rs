@@ -23,6 +23,8 @@ pub struct RoomInputOutcome {
     pub effects: Vec<RoomEffect>,
     /// Whether the room is to be destroyed and all its data deleted.
     pub destroys: bool,
+    /// Whether a subscription ends. No later message may be archived before that is stored.
+    pub(crate) ends_subscription: bool,
 }
 
 /// A message to append to the room's archive, with its sender.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::deleted_authors::DeletedAuthorQueue;
 use super::fan_out::FollowerFanOut;
 use super::membership::IndexedAuthors;
-use super::refusal::{is_join, refusal};
+use super::refusal::{is_join, is_retried, refusal};
 use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
@@ -333,12 +333,11 @@ impl ServiceStateMachine for RoomActorState {
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
             output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
         }
-        let out = self
-            .followers
-            .take(&home.room, out, &in_flight.all, &mut output.stanzas);
+        let (followers, mut updates) = (&mut self.followers, Vec::new());
+        let out = followers.take(&home.room, out, &in_flight.all, &mut updates);
         if ends_room {
-            self.followers.flush_all(&home.room, &mut output.stanzas);
-        } else if let Some(pause) = self.followers.flush(&home.room, &mut output.stanzas) {
+            followers.flush_all(&home.room, &mut updates);
+        } else if let Some(pause) = followers.flush(&home.room, &mut updates) {
             output.set_timer(pause, RoomActorEvent::FollowersDue);
         }
         self.home.take_if(|_| ends_room);
@@ -361,6 +360,8 @@ impl ServiceStateMachine for RoomActorState {
         let hosts = self.context.shared.hosts.snapshot();
         let is_remote = |to: &Jid| !hosts.contains(to.domain());
         in_flight.track(batch, permit, is_remote, &mut output.stanzas);
+        // An account must see an occupant's copy first, to know that this session needs no wrapper.
+        output.stanzas.append(&mut updates);
     }
 
     /// Bounces a stanza that the room could not handle because the store failed. Returns a stanza
@@ -374,8 +375,7 @@ impl ServiceStateMachine for RoomActorState {
         _: &StoreError,
         output: &mut ServiceOutput<Self>,
     ) -> Option<ServiceStanza> {
-        let kind = arrived.stanza.kind;
-        if kind.is_error() || kind == StanzaType::Presence(PresenceType::Unavailable) {
+        if is_retried(&arrived.stanza) {
             return Some(arrived);
         }
         let reply = refusal(&arrived.stanza, Condition::ResourceConstraint);

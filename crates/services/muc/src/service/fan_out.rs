@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_archive::MessageContentKind;
 use rookery_delivery::{
     FlowControlPermit, InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit,
     StanzaAndByteCount,
@@ -14,7 +15,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 
 use super::MucSharedState;
 use crate::home::{FollowerOutput, RoomActionAfterWrite};
-use crate::room::followers::PublishedMessage;
+use crate::room::followers::{PublishedMessage, shared_updates};
 use crate::room::{Room, SubscriberEvent};
 
 /// A room starts no round of updates while its node has this many in flight.
@@ -56,6 +57,8 @@ pub(super) struct FollowerFanOut {
     /// Each permit keeps the room's progress record before its message.
     queue: VecDeque<(PublishedMessage, FlowControlPermit)>,
     rounds: InFlightCounter,
+    /// Beyond their budget, chat states are dropped, and other events count against their sender.
+    event_rounds: InFlightCounter,
     pause: Duration,
     pub(super) has_timer: bool,
 }
@@ -75,6 +78,7 @@ impl FollowerFanOut {
             shared,
             queue: VecDeque::new(),
             rounds: InFlightCounter::default(),
+            event_rounds: InFlightCounter::default(),
             pause: MIN_PAUSE,
             has_timer: false,
         }
@@ -119,12 +123,15 @@ impl FollowerFanOut {
                 return remote.into_iter().map(addressed).collect();
             }
             FollowerOutput::Event(event) => {
-                let is_paced = !event.is_stored && self.shared.fan_out.in_flight.is_within_limit();
-                let stanzas = event_stanzas(room.jid(), event, is_local);
-                if !is_paced {
-                    return stanzas;
+                let has_room = self.queue.is_empty() && self.has_budget(&self.event_rounds, room);
+                if has_room && !event.is_stored {
+                    let round = self.shared.permit().counted_on(&self.event_rounds);
+                    self.send(event_stanzas(room.jid(), event, is_local), Some(round), out);
+                } else if MessageContentKind::of(event.stanza.names())
+                    != MessageContentKind::Ephemeral
+                {
+                    return event_stanzas(room.jid(), event, is_local);
                 }
-                self.send(stanzas, None, out);
             }
             FollowerOutput::Update(update) if update.to.as_ref().is_some_and(is_local) => {
                 return vec![addressed(update)];
@@ -133,6 +140,11 @@ impl FollowerFanOut {
             FollowerOutput::Refused => self.shared.metrics.refused_followers.increment(),
         }
         Vec::new()
+    }
+
+    fn has_budget(&self, rounds: &InFlightCounter, room: &Room) -> bool {
+        let limit = (ROOM_UPDATES / room.followers().max(1)).clamp(1, MAX_ROUNDS);
+        rounds.count() < limit && self.shared.fan_out.in_flight.is_within_limit()
     }
 
     fn enqueue(&mut self, message: PublishedMessage, progress: &InFlightCounter) {
@@ -154,9 +166,8 @@ impl FollowerFanOut {
 
     /// Sends queued messages while the budget lasts. Returns the pause for a new timer, if some are left.
     pub(super) fn flush(&mut self, room: &Room, out: &mut Vec<RoutedStanzas>) -> Option<Duration> {
-        let rounds = (ROOM_UPDATES / room.followers().max(1)).clamp(1, MAX_ROUNDS);
         while !self.queue.is_empty() {
-            if self.rounds.count() >= rounds || !self.shared.fan_out.in_flight.is_within_limit() {
+            if !self.has_budget(&self.rounds, room) {
                 let (is_new, next) = (
                     !std::mem::replace(&mut self.has_timer, true),
                     (self.pause * 2).min(MAX_PAUSE),
@@ -256,21 +267,24 @@ fn event_stanzas(
         to,
     } = event;
     let (id, mut stanzas) = (RandomState::new().hash_one(()).to_string(), Vec::new());
-    for (joined, to) in to {
-        let (local, remote): (Vec<_>, Vec<_>) = to.into_iter().partition(&is_local);
-        let remote = remote.iter().filter(|_| joined.is_empty());
-        stanzas.extend(remote.map(|to| addressed(node.wrap(&stanza, &id, &to.bare()))));
-        if !local.is_empty() {
-            let update = RoomUpdate {
-                joined,
-                ..RoomUpdate::new(RoomUpdateKind::Event { node, is_stored })
-            };
-            stanzas.push((
-                update.to_stanza(room, &id, std::slice::from_ref(&stanza)),
-                local,
+    let (common, mut local) = (
+        RoomUpdate::new(RoomUpdateKind::Event { node, is_stored }),
+        Vec::new(),
+    );
+    for (to, joined) in to {
+        if is_local(&to) {
+            local.push((
+                to,
+                RoomUpdate {
+                    joined,
+                    ..common.clone()
+                },
             ));
+        } else if joined.is_empty() {
+            stanzas.push(addressed(node.wrap(&stanza, &id, &to.bare())));
         }
     }
+    stanzas.extend(shared_updates(&common, room, &id, &[stanza], local));
     stanzas
 }
 

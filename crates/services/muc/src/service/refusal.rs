@@ -1,5 +1,6 @@
 //! Error replies for a room that does not exist or cannot be loaded.
 
+use rookery_stanza::payload::room_update::parse_follow_request;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 
@@ -22,4 +23,13 @@ pub(super) fn is_join(stanza: &Stanza) -> bool {
     stanza.kind == StanzaType::Presence(PresenceType::Available)
         && stanza.has("x", ns::MUC)
         && stanza.to.as_ref().is_some_and(Jid::is_full)
+}
+
+/// Whether a stanza cannot be bounced, and changes the room.
+pub(super) fn is_retried(stanza: &Stanza) -> bool {
+    match stanza.kind {
+        StanzaType::Presence(PresenceType::Unavailable) => true,
+        StanzaType::Presence(PresenceType::Probe) => parse_follow_request(stanza).is_some(),
+        kind => kind.is_error(),
+    }
 }

@@ -49,6 +49,7 @@ impl Account {
         let session = self.sessions.get(id)?;
         let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;
+        message.room_positions = self.saved_room_positions(id);
         let state = message.to_record();
         Some((
             state.into(),
@@ -116,6 +117,7 @@ impl Account {
             step.next_effects().push(AccountEffect::Online(true));
         }
         self.close_revoked(cx.now, step.next_effects());
+        self.start_rooms_timer(step);
         self.owed.rescan(!was_online, &self.sessions, &confirmed);
         for id in registered {
             if let Some(session) = self
@@ -186,6 +188,7 @@ impl Account {
         self.pushes = self.pushes.max(message.pushes);
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
         let of_account = std::mem::take(&mut message.of_account);
+        self.restore_room_positions(id, std::mem::take(&mut message.room_positions));
         let presence = message.presence.take();
         let presence = presence.as_ref().map(session::presence).transpose();
         let presence = presence.map_err(corrupt)?;

@@ -1,5 +1,7 @@
 //! The protobuf records of session state. New fields do not raise the version, because older servers skip them.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 use rookery_extension::{FeatureStateMap, SerializedSessionData};
 use rookery_stanza::StoredMessageId;
@@ -75,6 +77,9 @@ pub(super) struct AccountSessionRecord {
     pub(super) is_internal: bool,
     #[prost(fixed64, tag = "24")]
     pub(super) groups_version: u64,
+    /// The sort key of the last message that the session was sent, by the key of a subscribed room.
+    #[prost(btree_map = "fixed64, uint64", tag = "25")]
+    pub(super) room_positions: BTreeMap<u64, u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -278,6 +283,7 @@ mod tests {
             pushes: 0,
             after: None,
             last_unavailable: None,
+            room_positions: [].into(),
             credential_version: None,
             detached_at: None,
             is_internal: false,

@@ -8,9 +8,9 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 
 use super::ReceivedUpdate;
-use super::positions::ReadState;
+use super::positions::{ReadState, SessionFeed};
 use crate::account::effect::{
-    AccountEffect, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
+    AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
 use crate::account::session::AccountSession;
 use crate::account::{Account, AccountInputContext};
@@ -40,6 +40,25 @@ pub(super) fn can_be_fed(session: &AccountSession) -> bool {
 }
 
 impl Account {
+    pub(super) fn feed_of(&mut self, session: SessionId) -> &mut SessionFeed {
+        self.rooms.get_or_insert_default().feed(session)
+    }
+
+    /// Notes a message for these sessions, if it is from a room that they are in. They need no wrapper of it.
+    pub(in crate::account) fn note_room_message(
+        &mut self,
+        sessions: &[SessionId],
+        message: &Stanza,
+    ) {
+        if let Some(rooms) = &mut self.rooms
+            && let Some((row, from)) = StanzaId::row_of_room(message).zip(message.from.as_ref())
+        {
+            for id in sessions {
+                rooms.add_as_occupant(*id, room_key(&from.bare()), row.order());
+            }
+        }
+    }
+
     /// Gives the messages that follow the sort key `previous` to each session that has all earlier ones.
     pub(super) fn feed_live(
         &mut self,
@@ -53,25 +72,24 @@ impl Account {
         let sessions: Vec<_> = self
             .sessions
             .iter()
-            .map(|it| (it.key.id, update.is_joined(it), can_be_fed(it)))
+            .map(|it| (it.key.id, can_be_fed(it)))
             .collect();
-        for (id, is_joined, is_fed) in sessions {
+        let Some(last) = messages.last().map(|it| it.row.order()) else {
+            return;
+        };
+        for (id, is_fed) in sessions {
             let rooms = self.rooms.get_or_insert_default();
-            let (Some(sent), Some(feed)) = (rooms.sent(id, room), rooms.feeds.get_mut(&id)) else {
+
+            let Some(sent) = rooms.sent(id, room).filter(|it| *it < last) else {
                 continue;
             };
-            let Some(last) = messages
-                .last()
-                .map(|it| it.row.order())
-                .filter(|it| *it > sent)
-            else {
-                continue;
-            };
-            if sent >= previous && is_joined {
-                rooms.skip(id, room, last, is_fed);
+            let feed = rooms.feed(id);
+            let new = || messages.iter().filter(|it| it.row.order() > sent);
+            if sent >= previous && new().all(|it| feed.has_as_occupant(room, it.row.order())) {
+                feed.advance(room, last);
                 self.start_rooms_timer(step);
             } else if sent >= previous && is_fed && !feed.unconfirmed.fills(window) {
-                for message in messages.iter().filter(|it| it.row.order() > sent) {
+                for message in new() {
                     self.feed(id, room, message, cx, step);
                 }
             } else {
@@ -88,11 +106,11 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let (row, stanza) = (message.row, message.stanza.as_ref());
+        let row = message.row;
+        let has_it = self.feed_of(id).has_as_occupant(room, row.order());
+        let stanza = message.stanza.as_ref().filter(|_| !has_it);
         let Some(stanza) = stanza.filter(|it| !self.hidden_from(it, cx).contains(&id)) else {
-            self.rooms
-                .get_or_insert_default()
-                .skip(id, room, row.order(), true);
+            self.feed_of(id).advance(room, row.order());
             return self.start_rooms_timer(step);
         };
         let mut stanza = EventNode::of_message(stanza).wrap(stanza, &row.to_string(), &self.jid);
@@ -103,13 +121,7 @@ impl Account {
             self.add_delay_stamp(&mut stanza, received);
         }
         let position = StoredMessageId::of_room_position(room, row.order());
-        let feed = self
-            .rooms
-            .get_or_insert_default()
-            .feeds
-            .entry(id)
-            .or_default();
-        feed.add(position, stanza.size());
+        self.feed_of(id).add(position, stanza.size());
         if let Some(session) = self.sessions.get_mut(id) {
             let recovery = UndeliveredStanzaRecovery::Log(position);
             session.deliver(
@@ -136,15 +148,13 @@ impl Account {
             return;
         };
         let page = cx.env.config.get().room_window().half();
-        let due = self
-            .sessions
-            .iter()
-            .filter(|it| can_be_fed(it))
-            .map(|it| it.key.id)
-            .find(|id| {
-                let feed = rooms.feeds.entry(*id).or_default();
-                feed.is_behind() && !feed.unconfirmed.fills(page)
-            });
+        let mut due = None;
+        for session in self.sessions.iter().filter(|it| it.takes_messages()) {
+            let feed = rooms.feed(session.key.id);
+            if can_be_fed(session) && feed.is_behind() && !feed.unconfirmed.fills(page) {
+                due = Some(session.key.id);
+            }
+        }
         if let Some(id) = due
             && let Some(feed) = rooms.feeds.get(&id)
             && let Some(RoomServices(domains)) = self.feature_state.get()
@@ -197,67 +207,5 @@ impl Account {
             self.write_exempt_records(outdated, step);
         }
         self.read_rooms(cx, step);
-    }
-
-    /// Takes the rooms' messages out of a session's confirmations, and moves the positions.
-    pub(in crate::account) fn confirm_room_messages(
-        &mut self,
-        session: SessionId,
-        ids: &mut Vec<StoredMessageId>,
-        step: &mut AccountInputOutcome,
-    ) {
-        for id in ids.extract_if(.., |it| it.room_position().is_some()) {
-            self.rooms.get_or_insert_default().confirm(session, id);
-            self.start_rooms_timer(step);
-        }
-    }
-
-    /// Takes the rooms' messages out of those that a registering session has yet to confirm.
-    pub(in crate::account) fn register_room_messages(
-        &mut self,
-        session: SessionId,
-        ids: &mut Vec<StoredMessageId>,
-    ) {
-        for id in ids.extract_if(.., |it| it.room_position().is_some()) {
-            self.rooms
-                .get_or_insert_default()
-                .feeds
-                .entry(session)
-                .or_default()
-                .add(id, 0);
-        }
-    }
-
-    pub(in crate::account) fn unconfirmed_room_messages(
-        &self,
-        session: SessionId,
-    ) -> impl Iterator<Item = StoredMessageId> {
-        let feed = self.rooms.as_ref().and_then(|it| it.feeds.get(&session));
-        feed.into_iter().flat_map(|it| it.unconfirmed.iter())
-    }
-
-    fn start_rooms_timer(&mut self, step: &mut AccountInputOutcome) {
-        if !std::mem::replace(&mut self.rooms.get_or_insert_default().has_timer, true) {
-            step.effects.push(AccountEffect::StartRoomsTimer);
-        }
-    }
-
-    pub(in crate::account) fn rooms_timer_expired(&mut self, step: &mut AccountInputOutcome) {
-        if let Some(rooms) = &mut self.rooms {
-            rooms.has_timer = false;
-            if rooms.read_state == ReadState::Paused {
-                rooms.read_state = ReadState::Idle;
-            }
-        }
-        self.store_room_positions(step);
-    }
-
-    /// Stores the positions that have moved, and forgets those of ended sessions.
-    pub(in crate::account) fn store_room_positions(&mut self, step: &mut AccountInputOutcome) {
-        if let Some(rooms) = &mut self.rooms {
-            rooms.feeds.retain(|id, _| self.sessions.get(*id).is_some());
-            let writes = rooms.take_writes();
-            self.write_exempt_records(writes, step);
-        }
     }
 }

@@ -3,13 +3,15 @@
 mod feed;
 mod phones;
 mod positions;
+mod progress;
 mod push;
 
 use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
-use rookery_extension::{FeatureStateUpdate, RoomServices};
+use rookery_extension::{AccountData as _, FeatureStateUpdate, RoomServices};
 use rookery_stanza::payload::mucsub::{self, EventNode};
 use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
 use rookery_stanza::{BareJid, IqType, MessageType, Stanza};
+use rookery_storage::AccountRecord;
 use rookery_xml::Element;
 
 use super::effect::{AccountEffect, AccountInputOutcome};
@@ -74,7 +76,7 @@ impl Account {
             _ if !self.is_loaded() => {}
             RoomUpdateKind::Wake => self.wake_phone(to, &update, cx, step),
             _ if self.existence == AccountExistence::Missing => {
-                self.unsubscribe_if_anonymous(&update.room, cx, step)
+                self.unsubscribe_if_anonymous(&update.room, cx, step);
             }
             RoomUpdateKind::Event { node, is_stored } => {
                 for event in &update.stanzas {
@@ -169,6 +171,17 @@ impl Account {
             self.write_exempt_records(services.writes().collect(), step);
             self.set_room_services(Some(services));
         }
+    }
+
+    /// The stored services, or those in memory if their write has yet to be repeated.
+    pub(super) fn room_services_after_load(
+        &self,
+        records: &[AccountRecord],
+    ) -> Option<RoomServices> {
+        if self.rooms.as_ref().is_some_and(|it| it.has_failed_write) {
+            return self.feature_state.get().cloned();
+        }
+        RoomServices::read(records).unwrap_or_default()
     }
 
     pub(super) fn set_room_services(&mut self, services: Option<RoomServices>) {

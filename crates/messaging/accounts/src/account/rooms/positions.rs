@@ -6,7 +6,8 @@ use rookery_archive::followers::{
     RoomPositionRecord, RoomsToRead, UnreadPage, UnreadQuery, room_key,
 };
 use rookery_delivery::SessionId;
-use rookery_stanza::{BareJid, StoredMessageId};
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
 use rookery_storage::record::VersionedRecord as _;
 
@@ -14,6 +15,9 @@ use crate::account::ClientUnackedMessageIds;
 
 /// After this many new rooms, the account reads its subscriptions again, to forget those that have ended.
 const MAX_NEW_ROOMS: usize = 1000;
+
+/// Maximum messages that a session has got as an occupant and that await their update. Beyond that, older ones come twice.
+const MAX_JOINED_MESSAGES: usize = 4096;
 
 /// The state of an account that has subscribed to rooms.
 #[derive(Debug, Default)]
@@ -24,6 +28,7 @@ pub(in crate::account) struct RoomPositions {
     listed: Option<usize>,
     pub(super) read_state: ReadState,
     pub(super) has_timer: bool,
+    pub(super) has_failed_write: bool,
     /// The messages for which a push notification was due since a client last confirmed one.
     pub(super) unread: u64,
 }
@@ -43,10 +48,12 @@ pub(super) struct RoomPosition {
     /// `None` while only a session's registration has named the room.
     jid: Option<BareJid>,
     pub(super) nick: Option<String>,
-    confirmed: u64,
+    pub(super) confirmed: u64,
     stored: u64,
     /// The newest message that an update has brought.
     pub(super) newest: u64,
+    /// The newest unconfirmed message for which a connected device got no push notification.
+    pub(super) unpushed: Option<Box<Stanza>>,
 }
 
 /// The progress of one session.
@@ -56,6 +63,8 @@ pub(super) struct SessionFeed {
     sent: BTreeMap<u64, u64>,
     pub(super) unconfirmed: ClientUnackedMessageIds,
     behind: RoomsToRead,
+    /// The room and sort key of each message beyond `sent` that the session got as an occupant.
+    joined: BTreeSet<(u64, u64)>,
 }
 
 impl SessionFeed {
@@ -77,9 +86,17 @@ impl SessionFeed {
         }
     }
 
-    fn advance(&mut self, room: u64, order: u64) {
+    pub(super) fn has_as_occupant(&self, room: u64, order: u64) -> bool {
+        self.joined.contains(&(room, order))
+    }
+
+    /// Records a message as sent or skipped.
+    pub(super) fn advance(&mut self, room: u64, order: u64) {
         let sent = self.sent.entry(room).or_default();
         *sent = order.max(*sent);
+        while let Some(&passed) = self.joined.range((room, 0)..=(room, order)).next() {
+            self.joined.remove(&passed);
+        }
     }
 }
 
@@ -124,23 +141,79 @@ impl RoomPositions {
         )
     }
 
-    /// Passes over a message that the session does not need. With `is_final`, no later session needs it either.
-    pub(super) fn skip(&mut self, session: SessionId, room: u64, order: u64, is_final: bool) {
-        let feed = self.feeds.entry(session).or_default();
-        feed.advance(room, order);
-        if is_final && feed.unconfirmed.iter().all(|it| it.salt() != room) {
-            self.confirm(session, StoredMessageId::of_room_position(room, order));
+    pub(super) fn feed(&mut self, session: SessionId) -> &mut SessionFeed {
+        self.feeds.entry(session).or_default()
+    }
+
+    /// Records a message that a session gets as an occupant, if the room may be subscribed.
+    pub(super) fn add_as_occupant(&mut self, session: SessionId, room: u64, order: u64) {
+        if self.listed.is_none() || self.rooms.contains_key(&room) {
+            let joined = &mut self.feed(session).joined;
+            if joined.len() >= MAX_JOINED_MESSAGES {
+                let newest = joined.iter().map(|(_, it)| *it).max().unwrap_or_default();
+                let oldest = joined.iter().map(|(_, it)| *it).min().unwrap_or_default();
+                joined.retain(|(_, it)| *it > oldest.midpoint(newest));
+            }
+            joined.insert((room, order));
         }
     }
 
     pub(super) fn confirm(&mut self, session: SessionId, id: StoredMessageId) {
-        if let Some(feed) = self.feeds.get_mut(&session) {
-            feed.unconfirmed.remove(id);
-        }
+        self.feed(session).unconfirmed.remove(id);
         if let Some((room, order)) = id.room_position() {
-            let position = self.rooms.entry(room).or_default();
-            (position.confirmed, self.unread) = (order.max(position.confirmed), 0);
+            self.unread = 0;
+            self.move_confirmed(room, |it| it.max(order));
         }
+    }
+
+    /// Counts the messages that a session has skipped as confirmed, in the rooms where no earlier one is unconfirmed.
+    pub(super) fn confirm_skipped(&mut self, session: SessionId) {
+        let feed = self.feed(session);
+        let mut sent = feed.sent.clone();
+        for (room, _) in feed
+            .unconfirmed
+            .iter()
+            .filter_map(StoredMessageId::room_position)
+        {
+            sent.remove(&room);
+        }
+        for (room, order) in sent {
+            self.move_confirmed(room, |it| it.max(order));
+        }
+    }
+
+    /// Makes a message unread again, because a session in the room has not delivered it after all.
+    pub(super) fn rewind(&mut self, room: u64, order: u64) {
+        if self.rooms.contains_key(&room) {
+            self.move_confirmed(room, |it| it.min(order.saturating_sub(1)));
+        }
+    }
+
+    /// Moves the account's position, and leaves the sessions where they are.
+    fn move_confirmed(&mut self, room: u64, change: impl Fn(u64) -> u64) {
+        let position = self.rooms.entry(room).or_default();
+        for feed in self.feeds.values_mut().filter(|_| self.listed.is_some()) {
+            feed.sent.entry(room).or_insert(position.confirmed);
+        }
+        position.confirmed = change(position.confirmed);
+        position.unpushed.take_if(|it| {
+            StanzaId::row_of_room(it).is_none_or(|row| row.order() <= position.confirmed)
+        });
+    }
+
+    /// The session's positions that another home would not find in the store.
+    pub(super) fn unstored(&self, session: SessionId) -> BTreeMap<u64, u64> {
+        let mut sent = self
+            .feeds
+            .get(&session)
+            .map(|it| it.sent.clone())
+            .unwrap_or_default();
+        sent.retain(|room, order| {
+            self.rooms
+                .get(room)
+                .is_none_or(|it| it.stored != *order || it.confirmed != *order)
+        });
+        sent
     }
 
     /// The rooms and positions for a session's next page.
@@ -174,6 +247,7 @@ impl RoomPositions {
             self.rooms.retain(|room, _| current.contains(room));
             for feed in self.feeds.values_mut() {
                 feed.sent.retain(|room, _| current.contains(room));
+                feed.joined.retain(|(room, _)| current.contains(room));
             }
             for (room, order) in stored {
                 if current.contains(&room_key(room)) {
@@ -192,16 +266,15 @@ impl RoomPositions {
             self.room(&subscription.room).nick = Some(subscription.nick.clone());
             behind.extend(has_more.then(|| subscription.room.clone()));
         }
-        self.feeds.entry(session).or_default().behind = RoomsToRead::Some(behind);
+        self.feed(session).behind = RoomsToRead::Some(behind);
         outdated
     }
 
     /// Builds the writes for the positions that have moved.
     pub(super) fn take_writes(&mut self) -> Vec<AccountRecordWrite> {
-        let moved = self
-            .rooms
-            .values_mut()
-            .filter(|it| self.listed.is_some() && it.confirmed > it.stored);
+        let moved = self.rooms.values_mut().filter(|it| {
+            self.listed.is_some() && (self.has_failed_write || it.confirmed != it.stored)
+        });
         let write = |position: &mut RoomPosition| {
             let (name, confirmed) = (position.jid.as_ref()?.to_string(), position.confirmed);
             position.stored = confirmed;

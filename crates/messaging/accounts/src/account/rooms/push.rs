@@ -1,5 +1,7 @@
 //! Reports the messages of followed rooms for push notifications (XEP-0357) and to the hooks.
 
+use std::collections::BTreeMap;
+
 use rookery_delivery::{HookEvent, ReportedMessage, SessionDelivery};
 use rookery_extension::{AccountSessionsView, AccountView, SessionView, UndeliveredMessage};
 use rookery_stanza::payload::mucsub;
@@ -25,13 +27,18 @@ struct FollowerSessions<'a> {
 impl AccountSessionsView for FollowerSessions<'_> {
     /// A detached session in the room asks for its own notification, so it counts as connected.
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>)) {
-        for mut session in self.sessions.iter().map(AccountSession::view) {
-            session.is_connected |= self
+        for session in self.sessions.iter() {
+            let is_joined = self
                 .update
                 .joined
                 .iter()
-                .any(|it| session.jid.resource() == Some(it));
-            look(session);
+                .any(|it| session.key.jid.resource() == Some(it));
+            let is_connected =
+                is_joined || !(session.is_detached() || session.is_held() || session.suspended);
+            look(SessionView {
+                is_connected,
+                ..session.view()
+            });
         }
     }
 
@@ -77,16 +84,21 @@ impl Account {
         }
         let known = position.newest;
         position.newest = known.max(messages.last().map_or(0, |it| it.row.order()));
-        if self.has_active_reader(cx) {
-            return;
-        }
         let new = messages
             .iter()
             .filter(|it| it.row.order() > known)
             .filter_map(|it| it.stanza.as_ref());
-        let new: Vec<_> = new
-            .filter(|it| is_news(it, &update.header) && self.is_unseen_in_room(it, cx))
-            .collect();
+        let mut new: Vec<_> = new.filter(|it| is_news(it, &update.header)).collect();
+        if let Some(&last) = new.last()
+            && position.confirmed < position.newest
+            && self.sessions.iter().any(|it| !it.is_detached())
+        {
+            position.unpushed = Some(Box::new(last.clone()));
+        }
+        if self.has_active_reader(cx) {
+            return;
+        }
+        new.retain(|it| self.is_unseen_in_room(it, cx));
         if cx.env.hooks.wants_events() && !self.sessions.iter().any(AccountSession::takes_messages)
         {
             for &message in &new {
@@ -120,26 +132,90 @@ impl Account {
                     .0,
             )
         };
-        let mut taken: Vec<_> = deliveries
+        let taken: Vec<_> = deliveries
             .extract_if(.., |it| room_of(it).is_some())
             .collect();
-        if !was_connected || taken.is_empty() || self.has_active_reader(cx) {
+        let is_due = was_connected && !self.has_active_reader(cx);
+        let Some(rooms) = self.rooms.as_mut().filter(|_| is_due) else {
             return;
+        };
+        let mut by_room = BTreeMap::<_, Vec<_>>::new();
+        for delivery in &taken {
+            by_room
+                .entry(room_of(delivery))
+                .or_default()
+                .push(mucsub::content(&delivery.stanza));
         }
-        taken.sort_by_key(room_of);
-        for of_room in taken.chunk_by(|one, other| room_of(one) == room_of(other)) {
-            let position = || self.rooms.as_ref()?.rooms.get(&room_of(of_room.first()?)?);
-            let header = RoomUpdate {
-                nick: position().and_then(|it| it.nick.clone()),
-                ..RoomUpdate::new(RoomUpdateKind::Wake)
-            };
-            let messages: Vec<_> = of_room
-                .iter()
-                .map(|it| mucsub::content(&it.stanza))
-                .collect();
-            let messages: Vec<_> = messages.iter().filter(|it| is_news(it, &header)).collect();
-            self.push_room_messages(&messages, &header, messages.len() as u64, cx, step);
+        for (room, position) in &mut rooms.rooms {
+            if let Some(message) = position.unpushed.take() {
+                by_room.entry(Some(*room)).or_default().push(*message);
+            }
         }
+        for (room, mut messages) in by_room {
+            messages.dedup_by_key(|it| StanzaId::row_of_room(it));
+            let nick = || self.rooms.as_ref()?.rooms.get(&room?)?.nick.clone();
+            self.push_missed(&messages, nick(), cx, step);
+        }
+    }
+
+    /// Wakes a phone for the room messages that its session had not delivered when it ended without detaching.
+    pub(in crate::account) fn wake_for_returned(
+        &mut self,
+        ended: &AccountSession,
+        returned: &[SessionDelivery],
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let mut by_nick = BTreeMap::<_, Vec<_>>::new();
+        for SessionDelivery { stanza, .. } in returned
+            .iter()
+            .filter(|it| self.is_for_absent_phone(&it.stanza, cx))
+        {
+            if let Some(nick) = stanza.from.as_ref().and_then(|it| ended.nickname_in(it)) {
+                by_nick.entry(nick).or_default().push(stanza.clone());
+            }
+        }
+        for (nick, messages) in by_nick {
+            self.push_missed(&messages, Some(nick.to_owned()), cx, step);
+        }
+    }
+
+    /// Wakes a phone for a message of a room that has not yet noticed the end of its session.
+    pub(in crate::account) fn wake_for_bounced(
+        &mut self,
+        message: &Stanza,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if self.is_for_absent_phone(message, cx) {
+            self.push_missed(std::slice::from_ref(message), None, cx, step);
+        }
+    }
+
+    fn is_for_absent_phone(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
+        let (Some(from), Some(to), Some(_)) =
+            (&message.from, &message.to, StanzaId::of_room(message))
+        else {
+            return false;
+        };
+        self.is_phone(to, cx)
+            && cx.env.services.has_rooms(from.domain())
+            && self.is_unseen_in_room(message, cx)
+    }
+
+    fn push_missed(
+        &mut self,
+        messages: &[Stanza],
+        nick: Option<String>,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let header = RoomUpdate {
+            nick,
+            ..RoomUpdate::new(RoomUpdateKind::Wake)
+        };
+        let messages: Vec<_> = messages.iter().filter(|it| is_news(it, &header)).collect();
+        self.push_room_messages(&messages, &header, messages.len() as u64, cx, step);
     }
 
     fn has_active_reader(&self, cx: &AccountInputContext<'_>) -> bool {

@@ -1,6 +1,6 @@
 //! The MUC/Sub events that are not in the room's log.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use rookery_stanza::payload::mucsub::{EventNode, NAMESPACE};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
@@ -26,8 +26,8 @@ pub struct SubscriberEvent {
     pub(crate) stanza: Stanza,
     /// Whether offline subscribers get it later.
     pub(crate) is_stored: bool,
-    /// The subscribers, grouped by their resources that get the stanza as occupants.
-    pub(crate) to: BTreeMap<Vec<String>, Vec<Jid>>,
+    /// The subscribers, each with the resources that get the stanza as occupants.
+    pub(crate) to: Vec<(Jid, Vec<String>)>,
 }
 
 /// Why an occupant's presence is broadcast.
@@ -82,17 +82,12 @@ impl Room {
             .filter(|(account, _, nodes)| nodes.contains(node) && is_recipient(account))
             .peekable();
         recipients.peek()?;
-        let (mut joined, mut to) = (
-            self.joined_subscribers(u64::MAX),
-            BTreeMap::<_, Vec<_>>::new(),
-        );
+        let (mut joined, mut to) = (self.joined_subscribers(u64::MAX), Vec::new());
         for (account, ..) in recipients {
             let resources = joined
                 .remove(account)
                 .filter(|_| node != EventNode::Subscribers);
-            to.entry(resources.unwrap_or_default())
-                .or_default()
-                .push(account.to_jid());
+            to.push((account.to_jid(), resources.unwrap_or_default()));
         }
         let is_lasting = matches!(
             node,
@@ -235,18 +230,17 @@ impl Room {
             .subscribers()
             .filter(|(.., nodes)| nodes.contains(node))
         {
-            step.publish(self.jid.with_resource(&record.nick).ok().map(|from| {
-                SubscriberEvent {
-                    node,
-                    stanza: gone.clone().with_from(from),
-                    is_stored: true,
-                    to: [(
-                        joined.remove(account).unwrap_or_default(),
-                        vec![account.to_jid()],
-                    )]
-                    .into(),
-                }
-            }));
+            step.publish(
+                self.jid
+                    .with_resource(&record.nick)
+                    .ok()
+                    .map(|from| SubscriberEvent {
+                        node,
+                        stanza: gone.clone().with_from(from),
+                        is_stored: true,
+                        to: vec![(account.to_jid(), joined.remove(account).unwrap_or_default())],
+                    }),
+            );
         }
     }
 }

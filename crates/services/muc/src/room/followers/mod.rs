@@ -8,7 +8,7 @@ mod updates;
 use std::collections::{BTreeMap, HashMap};
 
 use rookery_archive::followers::FollowerRecord;
-use rookery_stanza::payload::mucsub::EventNodes;
+use rookery_stanza::payload::mucsub::{EventNode, EventNodes};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::removal;
 
@@ -20,7 +20,7 @@ pub(super) use events::PresenceCause;
 pub use events::SubscriberEvent;
 pub(crate) use phones::{expiring_term, is_expired};
 pub(crate) use subscription::{creates_room, subscription_element};
-pub(crate) use updates::PublishedMessage;
+pub(crate) use updates::{PublishedMessage, shared_updates};
 
 /// The followers of a room.
 #[derive(Debug, Default)]
@@ -82,6 +82,11 @@ impl Followers {
         self.list
             .get(user.bare_str())
             .filter(|it| it.nodes.is_some())
+    }
+
+    pub(super) fn gets_messages(&self, account: &BareJid) -> bool {
+        let nodes = self.list.get(account).and_then(|it| it.nodes);
+        nodes.is_some_and(|it| EventNodes(it).contains(EventNode::Messages))
     }
 
     fn subscribers(&self) -> impl Iterator<Item = (&BareJid, &FollowerRecord, EventNodes)> {
@@ -174,6 +179,8 @@ impl Room {
         record: FollowerRecord,
         step: &mut RoomInputOutcome,
     ) {
+        step.ends_subscription |=
+            record.nodes.is_none() && self.followers.subscription(account.as_jid()).is_some();
         self.followers.put(account, record);
         let Some(record) = self.followers.list.get(account) else {
             return step.remove(FollowerRecord::KIND, account.as_str());

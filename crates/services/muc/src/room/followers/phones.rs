@@ -5,6 +5,7 @@ use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, parse_fol
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::SearchTerm;
 
+use super::updates::searchable_text;
 use crate::config::MucConfig;
 use crate::room::history::HistoryLimits;
 use crate::room::step::RoomInputOutcome;
@@ -40,10 +41,9 @@ impl Room {
     ) {
         let (phone, account) = (request.from, request.from.bare());
         let mut record = self.followers.record(&account);
-        let is_meant = |it: &PhoneRecord| {
-            phone
-                .resource()
-                .is_none_or(|resource| resource == it.resource)
+        let is_meant = |it: &PhoneRecord| match phone.resource() {
+            Some(resource) => resource == it.resource,
+            None => self.absent_phone(&account, it).is_some(),
         };
         let is_known = record.phones.iter().any(is_meant);
         match (
@@ -100,7 +100,8 @@ impl Room {
         }
     }
 
-    /// Wakes a phone whose session was lost, for the messages that the room has sent to it before it noticed.
+    /// Wakes a phone whose session was lost, for recent mentions. Its account has pushed the other messages that
+    /// bounced, but did not know the nickname.
     pub(crate) fn wake_lost_phone(&self, client: &Jid, step: &mut RoomInputOutcome) {
         let record = self.followers.record(&client.bare());
         let is_phone = record
@@ -111,12 +112,14 @@ impl Room {
             return;
         };
         let since = Some(self.time.saturating_sub(FAILOVER_MS).max(joined.joined_at));
-        let missed = self.history_for_join(HistoryLimits {
+        let mut missed = self.history_for_join(HistoryLimits {
             since,
             ..HistoryLimits::default()
         });
+        let nick = self.occupants.of(client).map(|it| it.nick().to_owned());
+        let word = nick.as_deref().unwrap_or_default().to_lowercase();
+        missed.retain(|it| searchable_text(it).contains(&word));
         if !missed.is_empty() {
-            let nick = self.occupants.of(client).map(|it| it.nick().to_owned());
             let update = RoomUpdate {
                 nick,
                 ..RoomUpdate::new(RoomUpdateKind::Wake)

@@ -105,6 +105,10 @@ impl Room {
         if !self.settings.access.allows_subscription || account.domain() == self.jid.domain() {
             return refuse(Condition::NotAllowed);
         }
+        // Anybody can moderate a room, and must not be able to flood other tenants or servers with it.
+        if account.domain() != from.domain() && !self.is_operator(from) {
+            return refuse(Condition::Forbidden);
+        }
         if self.followers.subscription(account.as_jid()).is_some() {
             return Ok(());
         }

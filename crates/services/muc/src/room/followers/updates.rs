@@ -11,6 +11,9 @@ use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId, ns};
 use super::is_expired;
 use crate::room::Room;
 
+/// Bounds the memory for the copies of a message that individual headers need.
+const BYTES_PER_RECIPIENT: usize = 512;
+
 /// An archived message for the followers.
 #[derive(Debug)]
 pub(crate) struct PublishedMessage {
@@ -46,10 +49,11 @@ impl Room {
         };
         let config = self.shared_config.config.get();
         let mut joined = self.joined_subscribers(first.row.time());
-        let text = LazyCell::new(|| searchable_text(messages));
+        let texts = messages.iter().map(|it| searchable_text(&it.stanza));
+        let text = LazyCell::new(|| texts.collect::<String>());
         let alerts: Vec<_> = messages.iter().filter(|it| it.is_alert()).collect();
-        // By the number of skipped messages, and the header.
-        let mut groups = BTreeMap::<_, Vec<Jid>>::new();
+        // By the number of skipped messages, and the kind.
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (account, record) in self.followers.list.iter().filter(|(it, _)| is_local(it)) {
             let nick = || {
                 text.contains(&record.nick.to_lowercase())
@@ -68,10 +72,8 @@ impl Room {
                     nick: nick(),
                     joined: joined.remove(account).unwrap_or_default(),
                 };
-                groups
-                    .entry((skipped, header))
-                    .or_default()
-                    .push(account.to_jid());
+                let group = groups.entry((skipped, kind)).or_default();
+                group.push((account.to_jid(), header));
             }
             if nodes.contains(EventNode::Messages) || alerts.iter().all(|it| it.notifies(account)) {
                 continue;
@@ -85,21 +87,24 @@ impl Room {
                     nick: nick(),
                     ..RoomUpdate::new(RoomUpdateKind::Wake)
                 };
-                groups.entry((0, header)).or_default().push(phone);
+                let group = groups.entry((0, header.kind)).or_default();
+                group.push((phone, header));
             }
         }
-        let stanzas: Vec<_> = messages.iter().map(|it| it.stanza.clone()).collect();
-        let build = |((skipped, header), to): ((usize, RoomUpdate), _)| {
-            (
-                header.to_stanza(
-                    &self.jid,
-                    "update",
-                    stanzas.get(skipped..).unwrap_or_default(),
-                ),
-                to,
-            )
+        let build = |((skipped, kind), to)| {
+            self.updates_of_kind(kind, messages.get(skipped..).unwrap_or_default(), to)
         };
-        groups.into_iter().map(build).collect()
+        groups.into_iter().flat_map(build).collect()
+    }
+
+    fn updates_of_kind(
+        &self,
+        kind: RoomUpdateKind,
+        messages: &[PublishedMessage],
+        to: Vec<(Jid, RoomUpdate)>,
+    ) -> Vec<(Stanza, Vec<Jid>)> {
+        let stanzas: Vec<_> = messages.iter().map(|it| it.stanza.clone()).collect();
+        shared_updates(&RoomUpdate::new(kind), &self.jid, "update", &stanzas, to)
     }
 
     /// Wraps a message for each subscriber whose account is not on this server.
@@ -128,19 +133,42 @@ impl Room {
     }
 }
 
-/// The parts of messages in which a nickname matters, in lower case: senders, bodies and references (XEP-0372).
-fn searchable_text(messages: &[PublishedMessage]) -> String {
+/// Builds one update for the recipients whose header is `common`. The others share more of them the larger they are.
+pub(crate) fn shared_updates(
+    common: &RoomUpdate,
+    room: &BareJid,
+    id: &str,
+    stanzas: &[Stanza],
+    to: Vec<(Jid, RoomUpdate)>,
+) -> Vec<(Stanza, Vec<Jid>)> {
+    let (plain, individual): (Vec<_>, Vec<_>) =
+        to.into_iter().partition(|(_, header)| header == common);
+    let sharers = 1 + stanzas.iter().map(Stanza::size).sum::<usize>() / BYTES_PER_RECIPIENT;
+    let build = |to: &[(Jid, RoomUpdate)]| {
+        (
+            common.to_shared_stanza(room, id, stanzas, to),
+            to.iter().map(|(jid, _)| jid.clone()).collect(),
+        )
+    };
+    plain
+        .chunks(usize::MAX)
+        .chain(individual.chunks(sharers))
+        .map(build)
+        .collect()
+}
+
+/// The parts of a message in which a nickname matters, in lower case: sender, body and references (XEP-0372).
+pub(super) fn searchable_text(stanza: &Stanza) -> String {
     let mut text = String::new();
-    for PublishedMessage { stanza, .. } in messages {
-        text.extend(stanza.from.as_ref().and_then(Jid::resource));
-        for child in stanza.children().unwrap_or_default() {
-            text.push('\n');
-            if child.is("body", ns::CLIENT) {
-                text.push_str(&child.text());
-            }
-            let reference = child.attribute("uri").and_then(Jid::from_uri);
-            text.extend(reference.as_ref().and_then(Jid::resource));
+
+    text.extend(stanza.from.as_ref().and_then(Jid::resource));
+    for child in stanza.children().unwrap_or_default() {
+        text.push('\n');
+        if child.is("body", ns::CLIENT) {
+            text.push_str(&child.text());
         }
+        let reference = child.attribute("uri").and_then(Jid::from_uri);
+        text.extend(reference.as_ref().and_then(Jid::resource));
     }
     text.to_lowercase()
 }
