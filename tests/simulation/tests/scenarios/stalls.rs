@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{CHAT, ROOMS, run_scenario};
 use crate::setup::SimulationSetup;
 
@@ -25,6 +27,27 @@ fn a_node_freezes_briefly_while_another_is_starved() {
         sim.run_for(1500).await;
         sim.starve_for(2, 20);
         sim.run_for(25_000).await;
+    });
+}
+
+/// Regression (seed 7700024390): a message waited for its frozen home, and then the next home waited for a second
+/// frozen node to register a session. Together, the two failovers outlasted the queue timeout.
+#[test]
+fn a_message_waits_for_two_failovers_in_a_row() {
+    run_scenario(CHAT, async |sim| {
+        sim.log_in("juliet/one", 2).await;
+        // The home moves to the oldest remaining session.
+        let juliet = sim.log_in("juliet/two", 0).await;
+        sim.log_in("juliet/three", 1).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.freeze(2);
+        sim.send_to(juliet, &sim.jid(romeo), false);
+        sim.send_to(romeo, &sim.jid(juliet), false);
+        let second_freeze = Instant::now() + Duration::from_secs(13);
+        while Instant::now() < second_freeze {
+            sim.run_for(100).await;
+        }
+        sim.freeze(1);
     });
 }
 

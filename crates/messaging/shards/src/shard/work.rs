@@ -360,7 +360,9 @@ impl WorkerLocalAccounts {
     pub(super) fn refuse_overdue(&mut self) {
         self.dispatcher.bounce_overdue();
         let now = self.clock.now().into_std();
-        let Some(before) = now.checked_sub(self.store.tasks.shards.timeouts.queue) else {
+        let timeouts = self.store.tasks.shards.timeouts;
+        let last_failover = self.remote.as_ref().and_then(|it| it.last_failover);
+        let Some(before) = timeouts.queue_cutoff(now, last_failover) else {
             return;
         };
         let remote = self.remote.as_mut().map(|it| it.take_overdue(before));

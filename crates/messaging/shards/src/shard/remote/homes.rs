@@ -326,6 +326,7 @@ impl AccountToNodeRouter<'_> {
             return;
         };
         remote.down_nodes.insert(node);
+        remote.last_failover = Some(remote.clock.now().into_std());
         remote.returns.forget(node);
         // A session that outlives the node has moved away, and it moves only after it has received all deliveries.
         unsettled.retain(|envelope| match &envelope.message {

@@ -27,6 +27,7 @@ mod sessions;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use rookery_accounts::{AccountInput, DeduplicationIdGenerator, InputQueue, InputSourceAndPermit};
 use rookery_delivery::{
@@ -82,6 +83,8 @@ pub(super) struct ShardClusterState {
     registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
     down_nodes: BTreeSet<NodeId>,
+    /// When a node last went down.
+    pub(super) last_failover: Option<Instant>,
     /// Ended sessions whose resource (full JID) is still reserved.
     released: Vec<PendingResourceRelease>,
     /// Accounts whose sessions must be closed later, because the account is moving between nodes or
@@ -143,6 +146,7 @@ impl ShardClusterState {
             returns: PeerMessagesToReturn::default(),
             registration_requests: BTreeSet::new(),
             down_nodes: BTreeSet::new(),
+            last_failover: None,
             released: Vec::new(),
             closing: Vec::new(),
             congested: Vec::new(),
