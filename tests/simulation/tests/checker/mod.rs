@@ -131,6 +131,8 @@ pub(crate) struct Checker {
     /// Messages that the store has marked as delivered. `unpersisted` holds those for which that write failed.
     confirmed: BTreeSet<(BareJid, StoredMessageId)>,
     unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
+    /// Deliveries in flight to a session on another node, of messages that were unconfirmed when the home sent them.
+    posted_unconfirmed: BTreeSet<(StreamId, StoredMessageId)>,
     /// Messages that the store has failed at least once to mark as delivered.
     ever_unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
     /// The stored messages whose receipt each client has confirmed, by the client's full JID.
@@ -421,7 +423,9 @@ impl Checker {
         let has_moved = self.moved.contains_key(account);
         let is_its = self.is_addressee(account, row, to);
         let may_be = self.is_clustered && (!is_delayed || has_moved || is_its);
-        let is_confirmed = self.confirmed.contains(&key);
+        // A delivery counts from when the home sent it: a later confirmation cannot recall it.
+        let was_in_flight = self.posted_unconfirmed.remove(&(to, row));
+        let is_confirmed = self.confirmed.contains(&key) && !was_in_flight;
         self.require(
             !is_confirmed || may_be || self.member_crash_excuses(Breach::HandedTwice, number),
             || format!("message {number} ({row}) is delivered again although it was confirmed"),

@@ -198,9 +198,11 @@ impl Checker {
     /// Records that a home has sent a stored message to a session on another node. The first such session is the
     /// recipient of an offline message, even if its node crashes before the message arrives.
     pub(crate) fn row_posted(&mut self, account: BareJid, row: StoredMessageId, to: StreamId) {
-        self.addressees
-            .entry((account, row))
-            .or_insert_with(|| vec![to]);
+        let key = (account, row);
+        if !self.confirmed.contains(&key) {
+            self.posted_unconfirmed.insert((to, row));
+        }
+        self.addressees.entry(key).or_insert_with(|| vec![to]);
     }
 
     /// Whether the stored message `row` was addressed to the session `stream`. Also true for an offline message that

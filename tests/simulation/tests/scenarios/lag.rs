@@ -108,3 +108,22 @@ fn a_client_logs_in_again_while_its_former_node_forwards_slowly() {
         sim.run_for(1000).await;
     });
 }
+
+/// Regression (seed 7700032374): a new session took over a detached session's message. That session resumed and
+/// confirmed the message while it was in flight, and the checker reported a delivery after the confirmation.
+#[test]
+fn a_message_is_confirmed_while_in_flight_to_another_session() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.cut(juliet);
+        sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+        sim.run_for(1000).await;
+        let other = sim.begin_login("juliet/two", 1);
+        sim.until_online(other).await;
+        sim.stall_forwarding(0, Duration::from_secs(4));
+        sim.run_for(500).await;
+        sim.must_resume_on(juliet, 0).await;
+        sim.run_for(3000).await;
+    });
+}

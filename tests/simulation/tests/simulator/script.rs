@@ -43,6 +43,15 @@ impl Simulator {
         at
     }
 
+    /// Runs the simulation until a client's login is complete.
+    pub(crate) async fn until_online(&mut self, client: usize) {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while !self.clients[client].is_online() && Instant::now() < deadline {
+            self.run_for(1).await;
+        }
+        assert!(self.clients[client].is_online());
+    }
+
     pub(crate) fn jid(&self, client: usize) -> Jid {
         self.clients[client].jid.clone()
     }
@@ -150,11 +159,7 @@ impl Simulator {
         let stream = |sim: &Self| sim.clients[client].stream.as_ref().map(|it| it.id);
         let before = stream(self);
         self.resume_on(client, node);
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !self.clients[client].is_online() && Instant::now() < deadline {
-            self.run_for(1).await;
-        }
-        assert!(self.clients[client].is_online());
+        self.until_online(client).await;
         assert_eq!(stream(self), before);
     }
 
