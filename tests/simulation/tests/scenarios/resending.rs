@@ -28,3 +28,17 @@ fn an_unstored_message_arrives_once_although_a_home_crashes() {
         assert!(violation.is_some_and(|it| it.contains("twice")), "{on_it}");
     }
 }
+
+/// Regression (seed 7700040927): a message to an unavailable resource went to two sessions. One was on a crashed node,
+/// and its copy was rerouted to the other.
+#[test]
+fn a_message_to_an_unavailable_resource_arrives_once_although_a_session_crashes() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        sim.log_in("juliet/two", 1).await;
+        sim.freeze(1);
+        let unavailable = "juliet@sim.example/three".parse().unwrap();
+        sim.send_to(juliet, &unavailable, true);
+        sim.run_for(100).await;
+    });
+}

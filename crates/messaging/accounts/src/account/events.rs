@@ -16,15 +16,16 @@ use super::{Account, AccountInputContext};
 pub(super) enum MessageArrival {
     /// It was routed to the account, with this ingress id.
     Routed(Option<StanzaDedupId>),
-    /// A session of the account has returned it undelivered.
-    Returned,
+    /// A session of the account has returned it undelivered. It keeps its digest, because another session may
+    /// have the message already.
+    Returned(Option<u64>),
 }
 
 impl MessageArrival {
     pub(super) fn ingress(self) -> Option<StanzaDedupId> {
         match self {
             Self::Routed(ingress) => ingress,
-            Self::Returned => None,
+            Self::Returned(_) => None,
         }
     }
 
@@ -34,9 +35,12 @@ impl MessageArrival {
         use MessageType::{Chat, Headline, Normal};
         let may_be_resent = !cx.is_only_home
             && matches!(stanza.kind, StanzaType::Message(Chat | Normal | Headline));
-        let ingress = self.ingress().filter(|_| may_be_resent);
+        let digest = match self {
+            Self::Routed(ingress) => ingress.and_then(StanzaDedupId::digest),
+            Self::Returned(digest) => digest,
+        };
         SessionDelivery {
-            recovery: UndeliveredStanzaRecovery::unstored(ingress.and_then(StanzaDedupId::digest)),
+            recovery: UndeliveredStanzaRecovery::unstored(digest.filter(|_| may_be_resent)),
             ..stanza.into()
         }
     }

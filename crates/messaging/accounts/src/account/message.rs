@@ -45,7 +45,7 @@ impl Account {
                 return self.message_for(vec![id], stanza, arrival, cx, step);
             }
             if stanza.to.as_ref().is_some_and(Jid::is_bare) {
-                return self.message_returned(stanza, kind, None, cx, step);
+                return self.message_returned(stanza.into(), kind, None, cx, step);
             }
         }
         match self.recipients(&stanza, kind, cx) {

@@ -56,7 +56,6 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let stanza = delivery.stanza;
         match delivery.recovery {
             UndeliveredStanzaRecovery::Session | UndeliveredStanzaRecovery::Unstored(_) => {}
             // The message is still in the message log, and will be read from there again.
@@ -68,15 +67,17 @@ impl Account {
                 return;
             }
         }
-        match stanza.kind {
+        match delivery.stanza.kind {
             StanzaType::Message(kind) => {
                 step.next_effects().push(AccountEffect::Accepted);
-                self.message_returned(stanza, kind, ended, cx, step);
+                self.message_returned(delivery, kind, ended, cx, step);
             }
             StanzaType::Iq(kind) if kind.is_request() => {
-                refuse_request(stanza, step.next_effects());
+                refuse_request(delivery.stanza, step.next_effects());
             }
-            StanzaType::Iq(_) | StanzaType::Presence(_) => step.next_effects().ignore(&stanza),
+            StanzaType::Iq(_) | StanzaType::Presence(_) => {
+                step.next_effects().ignore(&delivery.stanza)
+            }
         }
     }
 
@@ -84,12 +85,13 @@ impl Account {
     /// the account has received it too.
     pub(super) fn message_returned(
         &mut self,
-        mut stanza: Stanza,
+        delivery: SessionDelivery,
         kind: MessageType,
         ended: Option<&AccountSession>,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        let (mut stanza, digest) = (delivery.stanza, delivery.recovery.digest());
         let to_bare = stanza.to.as_ref().is_some_and(Jid::is_bare);
         if to_bare && ended.is_some_and(|ended| self.sessions.cover(ended)) {
             return step
@@ -112,7 +114,7 @@ impl Account {
             return step.next_effects().ignore(&stanza);
         }
         self.add_delay_stamp(&mut stanza, cx.now);
-        self.message(stanza, kind, MessageArrival::Returned, cx, step);
+        self.message(stanza, kind, MessageArrival::Returned(digest), cx, step);
     }
 
     /// Adds this server's delay stamp for `received`, in unix milliseconds, unless the message has one.
