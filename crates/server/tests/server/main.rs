@@ -12,6 +12,7 @@ mod command;
 mod components;
 mod directories;
 mod files;
+mod followers;
 mod groups;
 mod metrics;
 mod operators;

@@ -14,7 +14,7 @@ const SIP: &str = "[sip]\naddress = [\"127.0.0.1:0\"]\n[[sip.domain]]\nname = \"
 const HOST: &str = "[[host]]\nname = \"localhost\"\nprivacy_lists = true\ninvitations = true\nuser_search = true\n";
 
 const ALICE: &str = "alice@localhost";
-const ROOM: &str = "team@conference.localhost";
+pub(crate) const ROOM: &str = "team@conference.localhost";
 const NEWS: &str = "pubsub.localhost";
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 const MUC: &str = "http://jabber.org/protocol/muc";
@@ -137,7 +137,7 @@ pub(crate) fn has_host(server: &Server) -> bool {
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     options.extra.push_str(SIP);
     let is_previous_release = options.program.is_some();
-    let accounts = ["alice", "bob", "carol", "dave"]
+    let accounts = ["alice", "bob", "carol", "dave", "frank"]
         .map(str::to_owned)
         .to_vec();
     let mut server = Server::start(ServerOptions {
@@ -168,6 +168,11 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
             .success()
     );
     server.restart().await.unwrap();
+
+    // Release 0.1.0 has no followers.
+    if !is_previous_release {
+        Box::pin(super::subscriptions::add(&server)).await;
+    }
 
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     alice.become_available(0).await.unwrap();

@@ -1,6 +1,7 @@
 //! Backup, restore, account deletion and upgrade, each with every kind of stored data.
 
 mod fixture;
+mod subscriptions;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -99,6 +100,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         assert!(listed.starts_with(b"alice@localhost\n"));
         assert!(fixture::has_host(server));
         assert!(fixture::has_group(server).await);
+        subscriptions::check(server).await;
     }
 }
 
@@ -112,6 +114,7 @@ async fn delete_alice(store: &str) {
     fs::write(&list, format!("alice@localhost {}", Server::PASSWORD)).unwrap();
     run(&server, &["user", "import", list.to_str().unwrap()]);
     assert!(!fixture::has_group(&server).await);
+    assert!(!subscriptions::has_alice(&server).await);
     let mut successor = server.log_in("alice", "laptop").await.unwrap();
     for (probes, stays) in [
         (fixture::own_probes(), false),
@@ -154,7 +157,11 @@ async fn delete_alice(store: &str) {
             "{user}: {roster}"
         );
     }
-    for account in contents(&back_up(&server)).await {
+    assert_no_record_of_alice(&server).await;
+}
+
+async fn assert_no_record_of_alice(server: &Server) {
+    for account in contents(&back_up(server)).await {
         for record in &account.data {
             let is_successors = ["last_login", "revocation"].contains(&record.record.name.as_str());
             let is_own = account.account.as_str() == "alice@localhost" && !is_successors;
@@ -258,6 +265,7 @@ async fn store_copy_moves_everything_through_every_store_and_continues_when_run_
     }
     fixture::check(&source).await;
     assert!(fixture::has_group(&source).await);
+    subscriptions::check(&source).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -306,4 +314,5 @@ async fn check_recorded(files: &str) {
     back_up(&server);
     fixture::check(&server).await;
     assert!(fixture::has_upload(&server).await);
+    subscriptions::check_upgraded(&server, fixture::ROOM).await;
 }

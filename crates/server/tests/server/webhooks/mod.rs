@@ -15,7 +15,7 @@ use sha2::Sha256;
 const KEY: &[u8] = b"twenty-four bytes, or more";
 const ROOM: &str = "hall@conference.localhost";
 
-fn secret() -> String {
+pub(crate) fn secret() -> String {
     format!("whsec_{}", STANDARD.encode(KEY))
 }
 
@@ -69,13 +69,13 @@ fn verified(request: &MockHttpRequest) -> Vec<Value> {
 }
 
 /// A provider's service, with the events that it has accepted.
-struct Backend {
-    http: MockHttpService,
+pub(crate) struct Backend {
+    pub(crate) http: MockHttpService,
     events: Vec<Value>,
 }
 
 impl Backend {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let http = MockHttpService::start(None).await.unwrap();
         http.answer_all(Some(accept()));
         Self {
@@ -93,14 +93,14 @@ impl Backend {
     }
 
     /// Waits for the `count`th event of a type.
-    async fn until(&mut self, kind: &str, count: usize) {
+    pub(crate) async fn until(&mut self, kind: &str, count: usize) {
         while self.values(kind, "").len() < count {
             self.read().await;
         }
     }
 
     /// Stops a server, and reads all of its events.
-    async fn stop(&mut self, server: &mut Server) {
+    pub(crate) async fn stop(&mut self, server: &mut Server) {
         assert!(
             server.terminate().await.unwrap().success(),
             "{}",
@@ -112,7 +112,7 @@ impl Backend {
     }
 
     /// One field of each event of a type.
-    fn values(&self, kind: &str, field: &str) -> Vec<&str> {
+    pub(crate) fn values(&self, kind: &str, field: &str) -> Vec<&str> {
         let events = self.events.iter().filter(|it| it["type"] == kind);
         events
             .map(|it| it["data"][field].as_str().unwrap_or_default())

@@ -1,0 +1,102 @@
+"""MUC/Sub and push notifications for rooms on another server."""
+
+import asyncio
+
+from people import Meeting, Person
+from slixmpp.xmlstream import ET
+from slixmpp.xmlstream.handler import Callback
+from slixmpp.xmlstream.matcher import MatchXPath
+from stage import LOOPBACK, PATIENCE, Rookery
+
+MESSAGES = "urn:xmpp:mucsub:nodes:messages"
+PUBSUB = "http://jabber.org/protocol/pubsub"
+MAM = "urn:xmpp:mam:2"
+BODY = ".//{jabber:client}body"
+
+
+class App(Person):
+    """A client that collects MUC/Sub wrappers, archive results, and the notifications of a push service."""
+
+    def __init__(self, name: str, server: Rookery):
+        super().__init__(name, server)
+        self.wrappers = self.collect(f"message/{{{PUBSUB}#event}}event")
+        self.results = self.collect(f"message/{{{MAM}}}result")
+        self.pushes = self.collect(f"iq/{{{PUBSUB}}}pubsub")
+
+    def collect(self, path: str) -> asyncio.Queue:
+        queue = asyncio.Queue()
+        self.register_handler(Callback(path, MatchXPath("{jabber:client}" + path), queue.put_nowait))
+        return queue
+
+    async def request(self, to: str | None, payload: str) -> None:
+        await self.make_iq_set(ET.fromstring(payload), ito=to).send(timeout=PATIENCE)
+
+    async def subscribe(self, room: str) -> None:
+        event = f"<event node='{MESSAGES}'/>"
+        await self.request(
+            room, f"<subscribe xmlns='urn:xmpp:mucsub:0' nick='{self.boundjid.user}'>{event}</subscribe>"
+        )
+
+    async def enable_push(self, service: Person) -> None:
+        await self.request(None, f"<enable xmlns='urn:xmpp:push:0' jid='{service.boundjid}' node='phone'/>")
+
+    async def next_text(self) -> str | None:
+        return (await asyncio.wait_for(self.wrappers.get(), PATIENCE)).xml.findtext(BODY)
+
+    async def next_push(self) -> str:
+        push = await asyncio.wait_for(self.pushes.get(), PATIENCE)
+        return push["from"].bare
+
+
+class Followers(Meeting):
+    async def app(self, name: str, server: Rookery) -> App:
+        app = await App(name, server).enter()
+        self.people.append(app)
+        return app
+
+    async def asyncSetUp(self):
+        await super().asyncSetUp()
+        self.capulet, self.montague, names, authority = self.two_servers()
+        self.capulet.start(names, authority, ["juliet"], LOOPBACK)
+        self.montague.start(names, authority, ["romeo", "service"], LOOPBACK)
+        self.juliet = await self.app("juliet", self.capulet)
+        self.service = await self.app("service", self.montague)
+
+    async def test_a_subscriber_on_another_server_reads_writes_and_is_woken_until_it_is_banned(self):
+        room = "hall@conference.capulet.example"
+        juliet, romeo = self.juliet, await self.app("romeo", self.montague)
+        await juliet.subscribe(room)
+        await romeo.subscribe(room)
+        await romeo.enable_push(self.service)
+        for sender, text in ((juliet, "one"), (romeo, "two")):
+            sender.send_message(room, text, mtype="groupchat")
+            self.assertEqual([await juliet.next_text(), await romeo.next_text()], [text, text])
+        await romeo.disconnect()
+
+        typing = juliet.make_message(room, mtype="groupchat")
+        typing.append(ET.fromstring("<composing xmlns='http://jabber.org/protocol/chatstates'/>"))
+        typing.send()
+        juliet.send_message(room, "three", mtype="groupchat")
+        self.assertEqual(await self.service.next_push(), "romeo@montague.example")
+        romeo = await self.app("romeo", self.montague)
+        self.assertEqual(await romeo.next_text(), "three")
+        await romeo.request(None, f"<query xmlns='{MAM}'/>")
+        archived = [romeo.results.get_nowait().xml.findtext(BODY) for _ in range(romeo.results.qsize())]
+        self.assertEqual(archived, ["one", "two", "three"])
+
+        await juliet["xep_0045"].set_affiliation(room, "outcast", jid=romeo.boundjid.bare)
+        juliet.send_message(room, "secret", mtype="groupchat")
+        await juliet["xep_0045"].set_affiliation(room, "none", jid=romeo.boundjid.bare)
+        await romeo.subscribe(room)
+        juliet.send_message(room, "four", mtype="groupchat")
+        self.assertEqual(await romeo.next_text(), "four")
+
+    async def test_a_phone_is_woken_when_its_session_expires_in_a_room_on_another_server_xep0357_s7(self):
+        romeo = await self.app("romeo", self.montague)
+        await romeo.enable_push(self.service)
+        room = await self.meet(self.juliet, romeo)
+        romeo.send_raw("<enable xmlns='urn:xmpp:sm:3' resume='true' max='1'/>")
+        await romeo.get_roster()
+        romeo.abort()
+        await self.juliet.miss(f"{room}/guest")
+        self.assertEqual(await self.service.next_push(), "romeo@montague.example")
