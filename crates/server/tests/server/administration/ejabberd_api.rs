@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::join_all;
-use rookery_testkit::{Server, http};
+use rookery_testkit::{Cluster, Server, ServerOptions, http};
 use serde_json::{Value, json};
 
 use super::fixture::{TENANT, column, expect, online, options, request, run, token};
@@ -97,12 +97,16 @@ const COMMANDS: [(&str, &str, &str); 27] = [
     ("admin", "unregister", "USER"),
 ];
 
-async fn start() -> Server {
+fn enabled() -> ServerOptions {
     let mut options = options();
     options
         .extra
         .push_str("[admin.ejabberd_api]\nenabled = true\n");
-    Server::start(options).await.unwrap()
+    options
+}
+
+async fn start() -> Server {
+    Server::start(enabled()).await.unwrap()
 }
 
 fn at(host: &str, path: &str) -> String {
@@ -329,4 +333,66 @@ async fn concurrent_changes_all_apply_and_both_sides_list_a_subscriber() {
     assert_eq!(get(&server, TENANT, subscribe).await.0, 200);
     done(&server, "unsubscribe_room?ROOM&USER").await;
     assert_eq!(affiliation().await.1, "member");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_of_several_pages_is_one_array() {
+    let server = start().await;
+    // The first has a full page and then an empty one.
+    for names in [0..512, 512..520] {
+        let count = names.end;
+        let paths: Vec<_> = names
+            .map(|it| format!("create_room?name={it:03}&service=conference.HOST&host=HOST"))
+            .collect();
+        for batch in paths.chunks(32) {
+            join_all(batch.iter().map(|it| done(&server, it))).await;
+        }
+        let rooms = (0..count)
+            .map(|it| format!("{it:03}@conference.localhost"))
+            .collect();
+        assert_eq!(
+            get(&server, TENANT, "muc_online_rooms?service=global").await,
+            (200, rooms)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn every_node_reaches_the_same_sessions_and_rooms() {
+    let cluster = Cluster::start(3, enabled()).await.unwrap();
+    let mut bob = online(&cluster.nodes[0], "bob", "pc").await;
+    let _alice = online(&cluster.nodes[1], "alice", "pc").await;
+    run(
+        &cluster.nodes[0],
+        "room create hall@conference.localhost --options allow_subscription=1",
+    );
+    for (api, state) in cluster.nodes.iter().zip(["to", "from", "both"]) {
+        assert_eq!(
+            get(api, TENANT, "get_presence?USER").await.1["show"],
+            "available"
+        );
+        for from in ["alice@localhost", "bot@localhost"] {
+            done(
+                api,
+                &format!("send_message?type=chat&from={from}&to=bob@HOST&body=x"),
+            )
+            .await;
+            expect(&mut bob, &format!("from='{from}'")).await;
+        }
+        done(api, &format!("add_rosteritem?localuser=bob&localhost=HOST&user=carol&host=HOST&nick=&subs={state}")).await;
+        assert_eq!(
+            get(api, TENANT, "get_roster?USER").await.1[0]["subscription"],
+            state
+        );
+        assert_eq!(
+            get(api, TENANT, "subscribe_room?ROOM&USER&nick=B").await.0,
+            200
+        );
+        assert_eq!(
+            get(api, TENANT, "get_subscribers?ROOM").await.1,
+            json!(["bob@localhost"])
+        );
+        done(api, "unsubscribe_room?ROOM&USER").await;
+    }
 }
