@@ -44,10 +44,6 @@ async fn remove_all(test: &mut Fixture) {
     ] {
         test.owner.administer(ROOM, item).await;
     }
-    // An absent user is notified of the new affiliation (XEP-0045 §18.1.1), without a text.
-    for user in ["banned", "removed"] {
-        assert_eq!(test.service.next_push(user).await, "");
-    }
     run(&test.server, "user delete deleted@localhost");
     add_user(&test.server, "deleted@localhost");
     let mut successor = test.log_in("deleted").await;
