@@ -52,5 +52,15 @@ mod tests {
                 [first, &presence, first, second].map(|it| requests.observe(it, |_| false));
             assert_eq!(observed, [false, false, false, true]);
         }
+        let local = join.with_to(
+            "room@rooms.example/a"
+                .parse::<rookery_stanza::Jid>()
+                .unwrap(),
+        );
+        let mut requests = RoomPushTracker::default();
+        assert_eq!(
+            [&enable, &local].map(|it| requests.observe(it, |_| true)),
+            [false; 2]
+        );
     }
 }

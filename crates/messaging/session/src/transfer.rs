@@ -287,9 +287,13 @@ impl SessionActor {
     /// Such a session gets no more deliveries. If it kept waiting, it would count a bounced message
     /// as handled, although its client never gets the error.
     pub(crate) fn cancel_pointless_transfer(&mut self, ctx: &mut SessionActixContext) {
-        let leaving = self.transfer_mut();
-        let early = [SessionMoveStage::Offered, SessionMoveStage::Settling];
-        if leaving.is_some_and(|it| early.contains(&it.stage) && it.ends_on_arrival()) {
+        let is_pointless = self.transfer_mut().is_some_and(|it| match it.stage {
+            SessionMoveStage::Offered | SessionMoveStage::Settling => it.ends_on_arrival(),
+            // A shutdown waits for the login that replaces this session, so the session must not wait for the shutdown.
+            SessionMoveStage::Waiting => matches!(it.end, Some(DetachedSessionEndReason::Closed)),
+            SessionMoveStage::Suspending | SessionMoveStage::InTransit => false,
+        });
+        if is_pointless {
             self.cancel_transfer(ctx);
         }
     }

@@ -232,10 +232,8 @@ impl Account {
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_undelivered());
-            if !session.is_detached() {
-                self.settle_room_positions(key.id, &returned);
-                self.wake_for_returned(session, &returned, cx, step);
-            }
+            self.settle_room_positions(session, &returned);
+            self.wake_for_returned(session, &returned, cx, step);
             self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);
             if self.sessions.is_empty() {

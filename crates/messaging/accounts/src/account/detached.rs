@@ -31,9 +31,7 @@ impl Account {
         session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
-        if was_connected {
-            self.settle_room_positions(id, &waiting);
-        }
+
         self.take_room_messages(&mut waiting, was_connected, cx, step);
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.recovery.row();

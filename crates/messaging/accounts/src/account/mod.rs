@@ -326,7 +326,7 @@ impl Account {
                 self.confirmed(rows, step);
             }
             AccountInput::Suspend(id) => self.prepare_move(id, step),
-            AccountInput::RoomsTimerExpired => self.rooms_timer_expired(step),
+            AccountInput::RoomsTimerExpired => self.rooms_timer_expired(cx.now, step),
             AccountInput::Refused {
                 session,
                 why,

@@ -76,7 +76,7 @@ impl Account {
                 refuse_request(delivery.stanza, step.next_effects());
             }
             StanzaType::Iq(_) | StanzaType::Presence(_) => {
-                step.next_effects().ignore(&delivery.stanza)
+                step.next_effects().ignore(&delivery.stanza);
             }
         }
     }

@@ -61,7 +61,11 @@ impl Room {
             .with_attribute("role", Role::None.as_str());
         let x = user(item).with_child(status_element(status::AFFILIATION_CHANGED));
         let notice = Stanza::message(MessageType::Normal);
-        let notice = notice.with_from(self.jid.to_jid()).with_payload(x);
+        let mut notice = notice.with_from(self.jid.to_jid()).with_payload(x);
+        if self.followers.contains(account) && !self.may_follow(account) {
+            // A removal wakes no phone, as for an occupant.
+            notice.append(ProcessingHint::NoStore.to_element());
+        }
         after.send(notice.with_to(account.to_jid()));
     }
 }

@@ -41,6 +41,27 @@ fn the_id_of_a_relayed_iq_does_not_reveal_a_real_jid_s17_4() {
     assert_ne!(id(1), id(2), "the id depends on the server's secret");
 }
 
+#[test]
+fn an_absent_phone_and_its_temporary_room_expire_after_push_days() {
+    let mut fixture = open_room("enablelogging=0");
+    let (room, phone) = (
+        &mut fixture.home.room,
+        Jid::parse(&TestRoom::client(0)).unwrap(),
+    );
+    let request = rookery_stanza::payload::room_update::follow_request(&phone, room.jid(), true);
+    room.handle(request, None, 0);
+    let at_day = |room: &mut Room, day: u64| {
+        let mut step = RoomInputOutcome::default();
+        room.time = day * 86_400_000;
+        room.remove_former_followers(&mut step);
+        (room.followers(), step.destroys)
+    };
+    assert_eq!(at_day(room, 100), (1, false), "the phone is in the room");
+    room.remove_lost_client(&phone, &mut RoomInputOutcome::default());
+    assert_eq!(at_day(room, 129), (1, false));
+    assert_eq!(at_day(room, 130), (0, true));
+}
+
 /// A room, and the state of its occupants' clients.
 pub(super) struct TestRoom {
     home: LoadedRoom,

@@ -150,8 +150,12 @@ impl Account {
         let page = cx.env.config.get().room_window().half();
         let mut due = None;
         for session in self.sessions.iter().filter(|it| it.takes_messages()) {
+            // Without the list of rooms, a detached session's positions could not be stored.
+            let needs_list = rooms.listed.is_none() && !session.is_held() && !session.suspended;
             let feed = rooms.feed(session.key.id);
-            if can_be_fed(session) && feed.is_behind() && !feed.unconfirmed.fills(page) {
+            if needs_list
+                || (can_be_fed(session) && feed.is_behind() && !feed.unconfirmed.fills(page))
+            {
                 due = Some(session.key.id);
             }
         }
@@ -185,12 +189,16 @@ impl Account {
             rooms.read_state = ReadState::Paused;
             return self.start_rooms_timer(step);
         };
-        if self.sessions.get(id).is_some_and(can_be_fed) {
+        if let Some(is_fed) = self.sessions.get(id).map(can_be_fed) {
             let outdated = rooms.apply(id, page);
             for (index, row) in &page.messages.rows {
                 let Some(subscription) = page.subscriptions.get(*index) else {
                     continue;
                 };
+                if !is_fed {
+                    self.feed_of(id).fall_behind(&subscription.room);
+                    continue;
+                }
                 let stanza = subscription
                     .message(row)
                     .map(|it| it.with_to(self.jid.to_jid()));

@@ -25,7 +25,7 @@ pub(in crate::account) struct RoomPositions {
     pub(super) rooms: BTreeMap<u64, RoomPosition>,
     pub(super) feeds: BTreeMap<SessionId, SessionFeed>,
     /// The number of rooms when the stored positions were last read; `None` before that.
-    listed: Option<usize>,
+    pub(super) listed: Option<usize>,
     pub(super) read_state: ReadState,
     pub(super) has_timer: bool,
     pub(super) has_failed_write: bool,
@@ -162,40 +162,34 @@ impl RoomPositions {
         self.feed(session).unconfirmed.remove(id);
         if let Some((room, order)) = id.room_position() {
             self.unread = 0;
-            self.move_confirmed(room, |it| it.max(order));
+            self.raise_confirmed(room, order);
         }
     }
 
-    /// Counts the messages that a session has skipped as confirmed, in the rooms where no earlier one is unconfirmed.
-    pub(super) fn confirm_skipped(&mut self, session: SessionId) {
+    /// Counts the messages that a session has skipped as confirmed, up to its first unconfirmed one and each room's `limit`.
+    pub(super) fn confirm_skipped(&mut self, session: SessionId, limit: impl Fn(u64) -> u64) {
         let feed = self.feed(session);
         let mut sent = feed.sent.clone();
-        for (room, _) in feed
+        for (room, order) in feed
             .unconfirmed
             .iter()
             .filter_map(StoredMessageId::room_position)
         {
-            sent.remove(&room);
+            sent.entry(room)
+                .and_modify(|it| *it = order.saturating_sub(1).min(*it));
         }
         for (room, order) in sent {
-            self.move_confirmed(room, |it| it.max(order));
-        }
-    }
-
-    /// Makes a message unread again, because a session in the room has not delivered it after all.
-    pub(super) fn rewind(&mut self, room: u64, order: u64) {
-        if self.rooms.contains_key(&room) {
-            self.move_confirmed(room, |it| it.min(order.saturating_sub(1)));
+            self.raise_confirmed(room, order.min(limit(room)));
         }
     }
 
     /// Moves the account's position, and leaves the sessions where they are.
-    fn move_confirmed(&mut self, room: u64, change: impl Fn(u64) -> u64) {
+    fn raise_confirmed(&mut self, room: u64, order: u64) {
         let position = self.rooms.entry(room).or_default();
         for feed in self.feeds.values_mut().filter(|_| self.listed.is_some()) {
             feed.sent.entry(room).or_insert(position.confirmed);
         }
-        position.confirmed = change(position.confirmed);
+        position.confirmed = order.max(position.confirmed);
         position.unpushed.take_if(|it| {
             StanzaId::row_of_room(it).is_none_or(|row| row.order() <= position.confirmed)
         });

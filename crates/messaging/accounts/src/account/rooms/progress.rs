@@ -1,6 +1,6 @@
 //! Moves a subscriber's positions on confirmations, stores them, and carries a session's own to the next home.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_archive::followers::room_key;
 use rookery_delivery::{SessionDelivery, SessionId};
@@ -8,9 +8,15 @@ use rookery_extension::RoomServices;
 use rookery_stanza::StoredMessageId;
 use rookery_stanza::payload::stanza_id::StanzaId;
 
+use super::feed::can_be_fed;
 use super::positions::ReadState;
+use super::without_delay;
 use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
+use crate::account::session::AccountSession;
+
+/// An occupant that is still connected this long after a message has received it.
+const OCCUPANT_CONFIRMATION_MS: u64 = 5 * 60_000;
 
 impl Account {
     /// Takes the rooms' messages out of a session's confirmations, and moves the positions.
@@ -65,20 +71,27 @@ impl Account {
         }
     }
 
-    /// Settles the positions of a session whose client is gone. A groupchat message that it got as an occupant has no
-    /// confirmation of its own, so it counts as read unless it is among the `undelivered`.
+    /// Settles the positions of a session that has ended. A message that it got as an occupant has no confirmation of its
+    /// own, so it counts as read if it came before the connection was lost and before all `undelivered` ones.
     pub(in crate::account) fn settle_room_positions(
         &mut self,
-        session: SessionId,
+        ended: &AccountSession,
         undelivered: &[SessionDelivery],
     ) {
         let Some(rooms) = &mut self.rooms else { return };
-        rooms.confirm_skipped(session);
+        let lost = StoredMessageId::order_at(ended.detached_at.unwrap_or(u64::MAX));
+        let mut limits = BTreeMap::new();
         for SessionDelivery { stanza, .. } in undelivered {
-            if let Some((row, from)) = StanzaId::row_of_room(stanza).zip(stanza.from.as_ref()) {
-                rooms.rewind(room_key(&from.bare()), row.order());
+            if let Some((row, from)) =
+                StanzaId::row_of_room(&without_delay(stanza)).zip(stanza.from.as_ref())
+            {
+                let limit = limits.entry(room_key(&from.bare())).or_insert(lost);
+                *limit = row.order().saturating_sub(1).min(*limit);
             }
         }
+        rooms.confirm_skipped(ended.key.id, |room| {
+            limits.get(&room).copied().unwrap_or(lost)
+        });
     }
 
     /// Writes all positions and room services again later, because a write of the account's records has failed.
@@ -97,9 +110,23 @@ impl Account {
         }
     }
 
-    pub(in crate::account) fn rooms_timer_expired(&mut self, step: &mut AccountInputOutcome) {
+    pub(in crate::account) fn rooms_timer_expired(
+        &mut self,
+        now: u64,
+        step: &mut AccountInputOutcome,
+    ) {
         if let Some(rooms) = &mut self.rooms {
             rooms.has_timer = false;
+            let settled = StoredMessageId::order_at(now.saturating_sub(OCCUPANT_CONFIRMATION_MS));
+            for session in self.sessions.iter().filter(|it| can_be_fed(it)) {
+                let joined: BTreeSet<_> = session
+                    .directed_recipients
+                    .iter()
+                    .map(|it| room_key(&it.bare()))
+                    .collect();
+                let limit = |room| joined.get(&room).map_or(u64::MAX, |_| settled);
+                rooms.confirm_skipped(session.key.id, limit);
+            }
             if rooms.read_state == ReadState::Paused {
                 rooms.read_state = ReadState::Idle;
             }
@@ -111,13 +138,6 @@ impl Account {
     pub(in crate::account) fn store_room_positions(&mut self, step: &mut AccountInputOutcome) {
         if let Some(rooms) = &mut self.rooms {
             rooms.feeds.retain(|id, _| self.sessions.get(*id).is_some());
-            for session in self
-                .sessions
-                .iter()
-                .filter(|it| it.takes_messages() && !it.is_detached())
-            {
-                rooms.confirm_skipped(session.key.id);
-            }
             let mut writes = rooms.take_writes();
             if std::mem::take(&mut rooms.has_failed_write) {
                 writes.extend(

@@ -7,10 +7,10 @@ use rookery_extension::{AccountSessionsView, AccountView, SessionView, Undeliver
 use rookery_stanza::payload::mucsub;
 use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, follow_request};
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Jid, Stanza, StoredMessageId};
+use rookery_stanza::{Jid, Stanza, StoredMessageId, ns};
 
-use super::ReceivedUpdate;
 use super::feed::{LoggedMessage, can_be_fed};
+use super::{ReceivedUpdate, without_delay};
 use crate::account::effect::AccountInputOutcome;
 use crate::account::notifications::is_quiet;
 use crate::account::session::AccountSession;
@@ -91,7 +91,10 @@ impl Account {
         let mut new: Vec<_> = new.filter(|it| is_news(it, &update.header)).collect();
         if let Some(&last) = new.last()
             && position.confirmed < position.newest
-            && self.sessions.iter().any(|it| !it.is_detached())
+            && self
+                .sessions
+                .iter()
+                .any(|it| it.takes_messages() && !it.is_detached() && !update.is_joined(it))
         {
             position.unpushed = Some(Box::new(last.clone()));
         }
@@ -158,7 +161,8 @@ impl Account {
         }
     }
 
-    /// Wakes a phone for the room messages that its session had not delivered when it ended without detaching.
+    /// Wakes a phone for the room messages that its session had not delivered when it ended. A detached session has
+    /// reported those that reached it, which are the ones with a delay stamp.
     pub(in crate::account) fn wake_for_returned(
         &mut self,
         ended: &AccountSession,
@@ -167,12 +171,15 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let mut by_nick = BTreeMap::<_, Vec<_>>::new();
-        for SessionDelivery { stanza, .. } in returned
+        let is_unreported =
+            |it: &&SessionDelivery| !ended.is_detached() || !it.stanza.has("delay", ns::DELAY);
+        let unreported = returned
             .iter()
-            .filter(|it| self.is_for_absent_phone(&it.stanza, cx))
-        {
+            .filter(is_unreported)
+            .map(|it| without_delay(&it.stanza));
+        for stanza in unreported.filter(|it| self.is_for_absent_phone(it, cx)) {
             if let Some(nick) = stanza.from.as_ref().and_then(|it| ended.nickname_in(it)) {
-                by_nick.entry(nick).or_default().push(stanza.clone());
+                by_nick.entry(nick).or_default().push(stanza);
             }
         }
         for (nick, messages) in by_nick {

@@ -74,6 +74,10 @@ impl Followers {
         }
     }
 
+    pub(super) fn contains(&self, account: &BareJid) -> bool {
+        self.list.contains_key(account)
+    }
+
     fn record(&self, account: &BareJid) -> FollowerRecord {
         self.list.get(account).cloned().unwrap_or_default()
     }
@@ -163,7 +167,7 @@ impl Room {
     /// Checks `muc.max_followers`.
     fn admits_follower(&mut self, account: &BareJid, step: &mut RoomInputOutcome) -> bool {
         let limit = self.shared_config.config.get().max_followers;
-        if self.followers() < limit || self.followers.list.contains_key(account) {
+        if self.followers() < limit || self.followers.contains(account) {
             return true;
         }
         self.remove_expired_phones(step);
@@ -192,7 +196,7 @@ impl Room {
 
     /// Ends a user's subscription and the following of the user's phones.
     pub(super) fn remove_follower(&mut self, account: &BareJid, step: &mut RoomInputOutcome) {
-        if self.followers.list.contains_key(account) {
+        if self.followers.contains(account) {
             self.announce_subscription("unsubscribe", account, step);
             self.write_follower(account, FollowerRecord::default(), step);
         }
