@@ -83,6 +83,12 @@ pub(crate) enum Hazard {
     NotificationRead,
     SentToRemoteDomain,
     SentToComponent,
+    // The following hazards need the workload of followers.
+    WrapperRead,
+    FollowerRemoved,
+    SubscriberWoken,
+    PhoneWoken,
+    PhoneLeft,
     /// The checker has accepted a broken guarantee.
     Excused(Excuse),
 }

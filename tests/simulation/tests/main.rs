@@ -10,6 +10,7 @@
 //! * [`disk`]: the message log, which outlives processes
 //! * [`promises`]: the checker of the guarantees
 //! * [`scenarios`]: scripted regression tests for bugs that a seed once found
+//! * [`followers`]: runs with subscribers and phones that follow rooms
 //! * [`cluster`]: models of consensus and of the network between nodes
 //!
 //! Half of the runs have one node. The others have two or three, which share the stores.
@@ -22,6 +23,7 @@ mod cluster;
 mod connection;
 mod context;
 mod disk;
+mod followers;
 mod hazard;
 mod inspect;
 mod mutant;

@@ -91,9 +91,16 @@ pub(crate) enum Mutant {
     ResendAcknowledged,
     /// After resumption, unacknowledged stanzas are resent in reverse order.
     ResendBackwards,
+    // Mutants for the workload of followers:
+    /// A subscriber's read of a room's log begins too late.
+    SkipUnreadMessages,
+    /// The store drops a subscriber's positions.
+    ForgetRoomPosition,
+    /// Rooms are not told that an occupant has push.
+    ForgetPhone,
 }
 
-/// The mutants that generated runs must detect. The others have scenarios.
+/// The mutants that generated runs must detect. The others have their own tests.
 pub(crate) const ALL: &[Mutant] = &[
     Mutant::AnswerBeforeDurable,
     Mutant::ForgetConfirmation,

@@ -8,9 +8,11 @@ use rookery_extension::{
 };
 use rookery_stanza::{Jid, StanzaError};
 
+use crate::checker::PHONE;
 use crate::context::RunContext;
 use crate::hazard::Hazard;
 use crate::inspect;
+use crate::mutant::Mutant;
 use crate::node::NodeProcess;
 
 /// Feature that reports to the checker which messages trigger a push notification.
@@ -25,6 +27,18 @@ impl PushObserver {
         Self {
             context: Arc::clone(context),
             process: Arc::clone(process),
+        }
+    }
+
+    /// Reports the messages unless the phone is online, as the push feature does.
+    fn wake_phone(&self, messages: &[UndeliveredMessage<'_>], account: AccountView<'_>) {
+        let phone = account.session(&account.jid.with_resource(PHONE).unwrap());
+        if !phone.is_some_and(|it| it.is_connected && it.presence.is_some()) {
+            for message in messages {
+                self.context
+                    .checker()
+                    .phone_woken(account.jid, message.stanza);
+            }
         }
     }
 }
@@ -51,6 +65,9 @@ impl UndeliveredMessageHandler for PushObserver {
         if self.process.is_dead() {
             return Vec::new();
         }
+        if self.context.setup.has_followers {
+            self.wake_phone(messages, account);
+        }
         let numbers = messages
             .iter()
             .filter_map(|message| inspect::number(message.stanza));
@@ -61,6 +78,12 @@ impl UndeliveredMessageHandler for PushObserver {
         // Return an action that has no effect. Without any action, the account's actor would report these messages
         // again.
         vec![FeatureAction::UnsubscribeFromPushes("calls")]
+    }
+
+    fn can_wake(&self, device: &Jid, _: AccountView<'_>) -> bool {
+        self.context.setup.has_followers
+            && device.resource() == Some(PHONE)
+            && !self.context.has(Mutant::ForgetPhone)
     }
 
     fn on_iq_reply(

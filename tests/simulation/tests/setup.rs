@@ -27,6 +27,8 @@ pub(crate) struct SimulationSetup {
     pub(crate) has_contacts: bool,
     /// Whether a node may be starved of CPU, and may fail while another is failing.
     pub(crate) has_overlapping_faults: bool,
+    /// Whether the run has the workload of room followers.
+    pub(crate) has_followers: bool,
 }
 
 impl SimulationSetup {
@@ -45,6 +47,7 @@ impl SimulationSetup {
             has_bursts: seed % 19 < 3,
             has_contacts: seed % 29 < 7,
             has_overlapping_faults: seed % 23 < 5,
+            has_followers: false,
         }
     }
 

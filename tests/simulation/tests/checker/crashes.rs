@@ -14,6 +14,7 @@ impl Checker {
     pub(crate) fn crashed(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.copied.clear();
         self.faults.crashes.insert(node, None);
+        self.followers.positions.node_crashed();
         self.exited((node, is_alone), disk)
     }
 

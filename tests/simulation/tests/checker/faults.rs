@@ -38,6 +38,7 @@ pub(crate) enum Breach {
     ResentAfterError,
     CarbonLost,
     PushMissing,
+    PositionLost,
 }
 
 /// A breach that the checker has accepted, by its cause.
@@ -45,6 +46,7 @@ pub(crate) enum Breach {
 pub(crate) enum Excuse {
     StoreFailure(Breach),
     StoreOutage(Breach),
+    HomeMoved(Breach),
     FullAccountQueue(Breach),
     /// Holds for all accounts, because they share the queues between nodes.
     FullPeerQueue(Breach),
@@ -119,7 +121,7 @@ impl FaultRecord {
             && self.count(Excuse::FullPeerQueue(breach))
     }
 
-    fn count(&self, excuse: Excuse) -> bool {
+    pub(super) fn count(&self, excuse: Excuse) -> bool {
         self.used.borrow_mut().push(Hazard::Excused(excuse));
         true
     }

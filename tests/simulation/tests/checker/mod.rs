@@ -21,6 +21,7 @@ mod carbons;
 mod crashes;
 mod end;
 mod faults;
+mod followers;
 mod log;
 mod order;
 mod presence;
@@ -39,6 +40,7 @@ use tokio::time::Instant;
 use carbons::CarbonRecipients;
 pub(crate) use faults::Excuse;
 use faults::{Breach, FaultRecord};
+pub(crate) use followers::{Follower, MembershipChange, PHONE};
 pub(crate) use log::PendingLogMessage;
 use order::ReceivedStanzaHistory;
 use rooms::{TrackedOccupant, TrackedRoomMessage};
@@ -153,6 +155,7 @@ pub(crate) struct Checker {
     occupancy: BTreeMap<(BareJid, StreamId), TrackedOccupant>,
     room_messages: BTreeMap<u64, TrackedRoomMessage>,
     traffic: ServiceTraffic,
+    pub(crate) followers: followers::TrackedFollowers,
     /// The faults that can excuse an error.
     pub(crate) faults: FaultRecord,
     /// Whether the process of any node has ended.
@@ -261,6 +264,7 @@ impl Checker {
         self.outgoing_refused(stanza);
         if let Some(number) = inspect::numbered(stanza, "said") {
             self.room_message_refused(number);
+            self.expect_no_push(number);
         }
         if let Some(message) = inspect::number(stanza).and_then(|it| self.messages.get_mut(&it)) {
             message.is_refused = true;
@@ -445,6 +449,7 @@ impl Checker {
     /// Records that `client` has confirmed receipt of these stored messages.
     pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   {client} has {rows:?}"));
+        self.confirms_positions(client, rows);
         self.read
             .extend(rows.iter().map(|row| (client.bare(), *row)));
         let rows = rows.iter().map(|row| (client.clone(), *row));

@@ -71,6 +71,9 @@ impl Checker {
 
     /// Checks a stanza that a client reads from a room.
     pub(crate) fn reads_from_room(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
+        if self.has_followers() {
+            return self.follower_reads(stream, stanza);
+        }
         let room = stanza.from.as_ref()?.bare();
         if let StanzaType::Presence(kind) = stanza.kind {
             let x = stanza.child("x", USER).unwrap()?;

@@ -13,14 +13,15 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ForeignArchiveId, LastIdAndUndeliveredCount,
-    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
-    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageSet,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchiveRange,
+    ForeignArchiveId, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
+    MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
+    StoredMessageSet,
 };
 use tokio::time::{Instant, sleep};
 
 use super::store_fault::{StoreFault, pause};
-use super::{HOST, NodeProcess};
+use super::{HOST, NodeProcess, followers};
 use crate::checker::PendingLogMessage;
 use crate::context::RunContext;
 use crate::disk::Disk;
@@ -278,7 +279,8 @@ impl MessageLog for FaultyLog {
         self.disk.log().tail(account).await
     }
 
-    async fn append(&self, messages: Vec<NewMessageRow>) -> StoreReturn<Vec<AppendOutcome>> {
+    async fn append(&self, mut messages: Vec<NewMessageRow>) -> StoreReturn<Vec<AppendOutcome>> {
+        followers::fix_salts(&self.context, &mut messages);
         self.add(messages).await
     }
 
@@ -300,6 +302,7 @@ impl MessageLog for FaultyLog {
         if context.is_failing() && fails() {
             context.record(Hazard::ConfirmFailed);
             context.checker().not_confirmed(account, &rows);
+            context.checker().followers.positions.write_failed(account);
             if context.has(Mutant::ForgetRefusedConfirmation) {
                 return Ok(());
             }
@@ -346,6 +349,19 @@ impl MessageLog for FaultyLog {
             }
             scan => self.disk.log().scan(account, scan, limit, bytes).await,
         }
+    }
+
+    async fn scan_many(
+        &self,
+        ranges: &[ArchiveRange],
+        end: ArchivePageDirection,
+        limit: usize,
+        bytes: usize,
+    ) -> StoreReturn<Vec<MessageLogScanResult>> {
+        let ranges = followers::begin_read(&self.context, &self.process, ranges).await?;
+        let pages = self.disk.log().scan_many(&ranges, end, limit, bytes).await;
+        pause(&self.context, "unread", &ranges[0].owner).await;
+        pages
     }
 
     async fn get(

@@ -7,6 +7,7 @@
 //! see [`NodeProcess`].
 
 mod external;
+mod followers;
 mod homes;
 mod log;
 mod peers;

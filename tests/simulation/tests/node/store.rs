@@ -13,7 +13,7 @@ use rookery_storage::{
 };
 
 use super::store_fault::{StoreFault, pause};
-use super::{NodeProcess, Stores};
+use super::{NodeProcess, Stores, followers};
 use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
@@ -41,6 +41,26 @@ impl FaultyStore {
             memory: Arc::clone(&stores.accounts),
             disk: Arc::clone(&stores.disk),
         }
+    }
+
+    async fn write_followers(
+        &self,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
+        fault: StoreFault,
+    ) -> StoreReturn<RecordUpdateOutcome> {
+        let (owner, mut outcome) = (update.account.clone(), Err(StoreFault::error()));
+        self.process.until_running().await;
+        self.pass_fence(&owner, fence).await?;
+        if fault.is_done() {
+            self.context.checker().records_written(&update, &self.disk);
+            outcome = self
+                .memory
+                .update_data(update, WriteFencingToken::NONE)
+                .await;
+        }
+        followers::answer(&self.context, &self.process, &owner, fault).await?;
+        outcome
     }
 
     /// Rejects a write with an outdated fencing token, which means that another node has taken over the account.
@@ -72,6 +92,9 @@ impl AccountRecordStore for FaultyStore {
             self.context.record(Hazard::HomeRestarted);
         }
         let fault = StoreFault::of(&self.context, "load", account);
+        if fault.fails() {
+            self.context.checker().load_fails(account);
+        }
         pause(&self.context, "load", account).await;
         if fault.hangs() {
             self.context.record(Hazard::StoreHung);
@@ -97,9 +120,12 @@ impl AccountRecordStore for FaultyStore {
 
     async fn update_data(
         &self,
-        update: AccountRecordUpdate,
+        mut update: AccountRecordUpdate,
         fence: WriteFencingToken,
     ) -> StoreReturn<RecordUpdateOutcome> {
+        if let Some(fault) = followers::begin_write(&self.context, &mut update).await {
+            return self.write_followers(update, fence, fault).await;
+        }
         let outage = self.context.outage_left();
         if !outage.is_zero() {
             tokio::time::sleep(outage).await;

@@ -28,6 +28,7 @@ const CHAT: SimulationSetup = SimulationSetup {
     has_bursts: false,
     has_contacts: false,
     has_overlapping_faults: false,
+    has_followers: false,
 };
 const ROOMS: SimulationSetup = SimulationSetup {
     has_rooms: true,

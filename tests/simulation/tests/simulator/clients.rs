@@ -184,7 +184,7 @@ impl Simulator {
 
     /// Builds a stanza with the simulation's next sequence number, and sends it from client `at` if that client is
     /// online.
-    fn send_numbered(
+    pub(super) fn send_numbered(
         &mut self,
         at: usize,
         stanza: impl FnOnce(u64) -> Stanza,

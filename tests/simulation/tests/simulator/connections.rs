@@ -18,7 +18,8 @@ impl Simulator {
     /// Connects a client to a random open node.
     pub(super) fn connect(&mut self, at: usize) {
         let nodes = self.open_nodes();
-        if !nodes.is_empty() {
+        let account = &self.clients[at].account;
+        if !nodes.is_empty() && !self.context.checker().followers.asleep.contains(account) {
             let node = self.random.pick(&nodes);
             self.connect_to(at, node);
         }

@@ -2,6 +2,7 @@
 
 mod clients;
 mod connections;
+mod followers;
 mod nodes;
 mod script;
 
@@ -116,7 +117,7 @@ impl Simulator {
         for room in rooms().iter().filter(|_| setup.has_rooms) {
             node.services
                 .rooms
-                .create(room, &owner, None)
+                .create(room, Some(&owner), None, None)
                 .await
                 .unwrap();
             self.context.checker().joins(room, REMOTE_STREAM, &remote);
@@ -239,6 +240,7 @@ impl Simulator {
         let hazards = self.context.checker().final_check(disk, &living);
         self.context.record_all(hazards);
         self.context.checker().check_services(&living);
+        self.check_followers();
         if self.context.setup.has_contacts {
             self.context.checker().check_presence(&living);
         }

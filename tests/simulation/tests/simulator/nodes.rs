@@ -246,6 +246,7 @@ impl Simulator {
 
     /// Sleeps, and executes the scheduled events that fall due meanwhile.
     pub(super) async fn sleep(&mut self, time: Duration) {
+        self.report_delays(time);
         let until = Instant::now() + time;
         loop {
             let planned = self.planned.iter().enumerate();
