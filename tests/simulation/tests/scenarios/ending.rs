@@ -257,3 +257,22 @@ fn a_home_moves_repeatedly_while_its_sessions_end() {
         sim.run_for(2000).await;
     });
 }
+
+/// Regression (seed 7700101377): a session that waited to be saved was replaced by a new login. It did not end, so the
+/// request that it held was never bounced.
+#[test]
+fn a_session_is_replaced_while_it_waits_to_be_saved() {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let juliet = sim.log_in("juliet/one", 0).await;
+        sim.cut(juliet);
+        sim.send_iq_to(romeo, sim.jid(juliet));
+        sim.run_for(500).await;
+        sim.take_store_away(std::time::Duration::from_secs(1));
+        sim.send_to(romeo, &sim.jid(juliet), false);
+        sim.run_for(50).await;
+        sim.log_in_without_joining(juliet, 0);
+        sim.run_for(50).await;
+        sim.restart_all();
+    });
+}
