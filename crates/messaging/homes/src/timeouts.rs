@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn a_failover_restarts_the_queue_timeout_up_to_twice_its_length() {
         let timeouts = HomeTimeouts::new(Duration::from_secs(60));
-        let arrival = Instant::now();
+        let arrival = tokio::time::Instant::now().into_std();
         let at = |seconds| arrival + Duration::from_secs(seconds);
         for (failover, deadline) in [(None, 75), (Some(16), 91), (Some(140), 150)] {
             let is_overdue = |now| Some(arrival) < timeouts.queue_cutoff(at(now), failover.map(at));
