@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState, total_bytes};
 use crate::link::SessionToConnectionMessage;
 use crate::metrics::SessionLimitLabel;
+use crate::occupant_positions::OccupantPositions;
 use crate::stream_management::DetachedSessionEndReason;
 
 type SessionActixContext = Context<SessionActor>;
@@ -101,6 +102,10 @@ impl SessionActor {
                 act.undelivered.splice(at..at, messages);
             }));
         }
+        let deferred = self.catch_up.as_ref().map(|it| &it.deferred);
+        self.occupant_positions.get_or_insert_with(|| {
+            Box::new(OccupantPositions::new(&self.positions.rooms, deferred))
+        });
         if let Some(state) = self.catch_up.take() {
             undelivered.extend(state.deferred.copies().cloned());
         }
@@ -170,6 +175,13 @@ impl Handler<SessionMailboxDrained> for SessionActor {
         let Some(key) = self.session.key() else {
             return;
         };
+        let read = self
+            .occupant_positions
+            .as_mut()
+            .map(|it| it.take(&self.undelivered));
+        if let Some(read) = read.filter(|it| !it.is_empty()) {
+            self.confirm(read, ctx);
+        }
         // The unbind must not overtake a confirmation, or that message would go to another session.
         if self.has_in_flight() || self.unchecked.is_some() || self.retried_confirmations > 0 {
             ctx.notify_later(SessionMailboxDrained, RETRY_INTERVAL);

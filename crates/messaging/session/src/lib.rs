@@ -23,6 +23,7 @@ mod local_sessions;
 mod lookup;
 mod managed;
 mod metrics;
+mod occupant_positions;
 mod pacing;
 mod port;
 mod positions;

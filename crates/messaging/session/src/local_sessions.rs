@@ -135,6 +135,7 @@ impl SessionActor {
             returned_count: 0,
             retried_confirmations: 0,
             in_flight: None,
+            occupant_positions: None,
             unchecked: None,
             joins: None,
             is_logout_reported: false,

@@ -25,6 +25,8 @@ pub struct SessionDeliveryHandle {
     budget: Arc<SessionQueueByteLimit>,
     metrics: Arc<SessionMetrics>,
     closing: AtomicBool,
+    /// Whether the session was told of the shutdown. It may then wait to be saved, and another reason still ends it.
+    stopping: AtomicBool,
     /// Whether the session's queue has overflowed. All later stanzas are then refused too, so that the client gets
     /// none out of order.
     is_overrun: AtomicBool,
@@ -43,6 +45,7 @@ impl SessionDeliveryHandle {
             budget,
             metrics,
             closing: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
             is_overrun: AtomicBool::new(false),
         }
     }
@@ -96,7 +99,13 @@ impl SessionDeliverySink for SessionDeliveryHandle {
     }
 
     fn close(&self, reason: SessionCloseReason) {
-        if self.closing.swap(true, Ordering::Relaxed) {
+        let is_repeated = match reason {
+            SessionCloseReason::SystemShutdown => {
+                self.stopping.swap(true, Ordering::Relaxed) || self.closing.load(Ordering::Relaxed)
+            }
+            _ => self.closing.swap(true, Ordering::Relaxed),
+        };
+        if is_repeated {
             return;
         }
         // Send through a new clone of the address. actix gives each clone one extra mailbox slot,

@@ -15,6 +15,9 @@ pub use merged::SubscribedArchives;
 pub use record::{FollowerRecord, PhoneRecord, RoomPositionRecord};
 pub use unread::{RoomsToRead, UnreadPage, UnreadQuery};
 
+/// Marks an [`occupant_position`]. Sort keys stay below it until the year 2109.
+const OCCUPANT_FLAG: u64 = 1 << 62;
+
 /// An account's subscription to the messages or subjects of one room.
 #[derive(Clone, Debug)]
 pub struct Subscription {
@@ -54,6 +57,17 @@ pub async fn followed_rooms(
 pub fn room_key(room: &BareJid) -> u64 {
     let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     room.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, add)
+}
+
+/// The id by which a session reports that its client, as an occupant, has received a room's messages up to this sort key.
+pub fn occupant_position(room: &BareJid, order: u64) -> StoredMessageId {
+    StoredMessageId::of_room_position(room_key(room), order | OCCUPANT_FLAG)
+}
+
+/// The room's key and the sort key, if the id is an [`occupant_position`].
+pub fn parse_occupant_position(id: StoredMessageId) -> Option<(u64, u64)> {
+    let (room, order) = id.room_position()?;
+    (order & OCCUPANT_FLAG != 0).then_some((room, order & !OCCUPANT_FLAG))
 }
 
 impl Subscription {

@@ -29,6 +29,7 @@ use crate::link::{
 };
 use crate::managed::StreamManagementDriver;
 use crate::metrics::SessionLimitLabel;
+use crate::occupant_positions::OccupantPositions;
 use crate::port::SessionDeliveryHandle;
 use crate::positions::LastDeliveredMessageIds;
 use crate::recent_messages::RecentMessages;
@@ -75,6 +76,8 @@ pub struct SessionActor {
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
+    /// Set when the session ends.
+    pub(crate) occupant_positions: Option<Box<OccupantPositions>>,
     /// The stanzas behind the running webhook check, or behind a join that must wait; `None` if there is neither.
     pub(crate) unchecked: Option<Box<UncheckedStanzas>>,
     /// Created at the first join.
@@ -146,6 +149,7 @@ impl SessionActor {
                 returned_count: 0,
                 retried_confirmations: 0,
                 in_flight: None,
+                occupant_positions: None,
                 unchecked: None,
                 joins: None,
                 is_logout_reported: false,

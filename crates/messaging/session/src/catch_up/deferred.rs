@@ -93,6 +93,13 @@ impl DeferredStanzas {
         self.account.copies().chain(of_senders)
     }
 
+    /// The sort key of each room's first message that was left in its log.
+    pub(crate) fn first_in_logs(&self) -> impl Iterator<Item = (&BareJid, u64)> {
+        self.queues
+            .iter()
+            .filter_map(|(room, it)| Some((room, it.spans().next()?.start)))
+    }
+
     /// The stored one-to-one messages that the client has to confirm.
     pub(crate) fn owed_rows(&self) -> impl Iterator<Item = StoredMessageId> {
         self.account.owed_rows()

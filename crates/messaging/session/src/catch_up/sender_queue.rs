@@ -89,7 +89,7 @@ impl SenderQueue {
         })
     }
 
-    fn spans(&self) -> impl Iterator<Item = &Range<u64>> {
+    pub(super) fn spans(&self) -> impl Iterator<Item = &Range<u64>> {
         self.entries.values().filter_map(QueueEntry::span)
     }
 

@@ -92,6 +92,8 @@ pub(crate) struct StoredRoomState {
 pub(crate) struct RoomStoreWrite {
     /// Whether this write must first create the room in the store.
     pub(crate) creates: bool,
+    /// Whether the progress record must be written before the messages, because the room had none.
+    pub(crate) begins_progress: bool,
     pub(crate) records: Vec<AccountRecordWrite>,
     pub(crate) messages: Vec<PendingArchiveMessage>,
     pub(crate) retractions: Vec<MessageRetraction>,
@@ -336,6 +338,7 @@ impl LoadedRoom {
         let mut step = RoomWritesAndActions {
             write: RoomStoreWrite {
                 creates: false,
+                begins_progress: false,
                 records: decided.records,
                 messages: message.into_iter().collect(),
                 retractions: decided.retraction.into_iter().collect(),
@@ -366,6 +369,7 @@ impl LoadedRoom {
     pub(crate) fn write(&mut self, steps: Vec<&mut RoomWritesAndActions>) -> RoomStoreWrite {
         let mut all = RoomStoreWrite {
             creates: std::mem::take(&mut self.is_new),
+            begins_progress: std::mem::take(&mut self.publishing.begins_progress),
             ..RoomStoreWrite::default()
         };
         for step in steps {

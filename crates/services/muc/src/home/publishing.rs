@@ -29,6 +29,8 @@ pub(super) struct PublishingState {
     repeated: Option<u64>,
     /// The messages that wait for the store.
     pub(super) unwritten: usize,
+    /// Whether the next write creates the progress record.
+    pub(super) begins_progress: bool,
     /// The recipients of the mention notification for the next message.
     pub(super) notified: Vec<Jid>,
 }
@@ -47,6 +49,7 @@ impl LoadedRoom {
                 ..RoomDeliveryProgressRecord::default()
             };
             self.progress = RoomDeliveryProgress::new(settled_until);
+            self.publishing.begins_progress = true;
         }
         self.room.is_publishing = true;
     }

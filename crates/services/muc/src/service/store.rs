@@ -134,7 +134,7 @@ impl RoomStore {
     pub(super) async fn write(
         &self,
         handle: &FencedStoreWriter,
-        write: RoomStoreWrite,
+        mut write: RoomStoreWrite,
         authors: Vec<AccountRecordWrite>,
         ingress: StanzaDedupId,
     ) -> Result<Vec<StoredMessageId>, StoreError> {
@@ -155,6 +155,15 @@ impl RoomStore {
             if matches!(outcome, RecordUpdateOutcome::QuotaExceeded) {
                 tracing::warn!(room = %handle.entity(), "the room's index of authors is full; export and deletion of an account may miss this room");
             }
+        }
+        if write.begins_progress {
+            // Otherwise a crash could leave a message that no home sends to the followers.
+            handle
+                .update(
+                    write.records.extract_if(.., |it| is_progress(it)).collect(),
+                    2 * MAX_RECORD_BYTES,
+                )
+                .await?;
         }
         let rows = append(handle, write.messages, ingress).await?;
         if write.records.is_empty() {
@@ -236,4 +245,11 @@ fn new_message(ingress: StanzaDedupId, said: PendingArchiveMessage) -> MessageTo
 
 fn is_subject(message: &Stanza) -> bool {
     message.has("subject", names::CLIENT) && !message.has("body", names::CLIENT)
+}
+
+fn is_progress(write: &AccountRecordWrite) -> bool {
+    let (AccountRecordWrite::Put { kind, .. }
+    | AccountRecordWrite::Remove { kind, .. }
+    | AccountRecordWrite::Clear { kind }) = write;
+    *kind == RoomDeliveryProgressRecord::KIND
 }

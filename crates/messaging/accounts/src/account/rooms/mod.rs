@@ -10,7 +10,7 @@ use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_extension::{AccountData as _, FeatureStateUpdate, RoomServices};
 use rookery_stanza::payload::mucsub::{self, EventNode};
 use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
-use rookery_stanza::{BareJid, IqType, MessageType, Stanza, ns};
+use rookery_stanza::{BareJid, IqType, MessageType, Stanza};
 use rookery_storage::AccountRecord;
 use rookery_xml::Element;
 
@@ -205,11 +205,4 @@ impl Account {
                 .route(request.with_from(self.jid.to_jid()).with_to(room.to_jid()));
         }
     }
-}
-
-/// Removes the delay stamp that a session adds to a message that it returns.
-fn without_delay(message: &Stanza) -> Stanza {
-    let mut message = message.clone();
-    message.retain(|it| it.namespace() != ns::DELAY);
-    message
 }

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_archive::followers::room_key;
+use rookery_archive::followers::{parse_occupant_position, room_key};
 use rookery_delivery::{SessionDelivery, SessionId};
 use rookery_extension::RoomServices;
 use rookery_stanza::StoredMessageId;
-use rookery_stanza::payload::stanza_id::StanzaId;
 
 use super::feed::can_be_fed;
 use super::positions::ReadState;
-use super::without_delay;
 use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
@@ -26,9 +24,18 @@ impl Account {
         ids: &mut Vec<StoredMessageId>,
         step: &mut AccountInputOutcome,
     ) {
+        let mut as_occupant = BTreeMap::new();
         for id in ids.extract_if(.., |it| it.room_position().is_some()) {
-            self.rooms.get_or_insert_default().confirm(session, id);
+            match parse_occupant_position(id) {
+                Some(position) => as_occupant.extend([position]),
+                None => self.rooms.get_or_insert_default().confirm(session, id),
+            }
             self.start_rooms_timer(step);
+        }
+        if let Some(rooms) = self.rooms.as_mut().filter(|_| !as_occupant.is_empty()) {
+            rooms.confirm_skipped(session, |room| {
+                as_occupant.get(&room).copied().unwrap_or_default()
+            });
         }
     }
 
@@ -71,27 +78,20 @@ impl Account {
         }
     }
 
-    /// Settles the positions of a session that has ended. A message that it got as an occupant has no confirmation of its
-    /// own, so it counts as read if it came before the connection was lost and before all `undelivered` ones.
+    /// Settles the positions of an ended session in the rooms that it was no longer in. It has confirmed the others itself.
     pub(in crate::account) fn settle_room_positions(
         &mut self,
         ended: &AccountSession,
         undelivered: &[SessionDelivery],
     ) {
-        let Some(rooms) = &mut self.rooms else { return };
-        let lost = StoredMessageId::order_at(ended.detached_at.unwrap_or(u64::MAX));
-        let mut limits = BTreeMap::new();
-        for SessionDelivery { stanza, .. } in undelivered {
-            if let Some((row, from)) =
-                StanzaId::row_of_room(&without_delay(stanza)).zip(stanza.from.as_ref())
-            {
-                let limit = limits.entry(room_key(&from.bare())).or_insert(lost);
-                *limit = row.order().saturating_sub(1).min(*limit);
-            }
+        if let Some(rooms) = &mut self.rooms {
+            let senders = undelivered.iter().filter_map(|it| it.stanza.from.as_ref());
+            let open: BTreeSet<_> = senders
+                .chain(&ended.directed_recipients)
+                .map(|it| room_key(&it.bare()))
+                .collect();
+            rooms.confirm_skipped(ended.key.id, |room| open.get(&room).map_or(u64::MAX, |_| 0));
         }
-        rooms.confirm_skipped(ended.key.id, |room| {
-            limits.get(&room).copied().unwrap_or(lost)
-        });
     }
 
     /// Writes all positions and room services again later, because a write of the account's records has failed.

@@ -9,8 +9,8 @@ use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, follow_re
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StoredMessageId, ns};
 
+use super::ReceivedUpdate;
 use super::feed::{LoggedMessage, can_be_fed};
-use super::{ReceivedUpdate, without_delay};
 use crate::account::effect::AccountInputOutcome;
 use crate::account::notifications::is_quiet;
 use crate::account::session::AccountSession;
@@ -94,7 +94,7 @@ impl Account {
             && self
                 .sessions
                 .iter()
-                .any(|it| it.takes_messages() && !it.is_detached() && !update.is_joined(it))
+                .any(|it| it.presence.is_some() && !it.is_detached() && !update.is_joined(it))
         {
             position.unpushed = Some(Box::new(last.clone()));
         }
@@ -274,4 +274,11 @@ fn is_news(message: &Stanza, update: &RoomUpdate) -> bool {
     let is_own = update.nick.is_some()
         && update.nick.as_deref() == message.from.as_ref().and_then(Jid::resource);
     !is_own && !is_quiet(message)
+}
+
+/// Removes the delay stamp that a session adds to a message that it returns.
+fn without_delay(message: &Stanza) -> Stanza {
+    let mut message = message.clone();
+    message.retain(|it| it.namespace() != ns::DELAY);
+    message
 }
