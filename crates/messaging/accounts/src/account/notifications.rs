@@ -148,7 +148,8 @@ impl Account {
             .filter(|row| !self.sessions.have_row(**row))
             .count();
         let left = self.owed.rows().saturating_sub(quiet as u64);
-        left.saturating_add(most as u64)
+        let of_rooms = self.rooms.as_ref().map_or(0, |it| it.unread);
+        left.saturating_add(most as u64).saturating_add(of_rooms)
     }
 
     /// Passes an IQ reply from another account, service or server to the features.

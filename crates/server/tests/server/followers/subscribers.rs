@@ -280,3 +280,36 @@ async fn a_session_that_resumes_after_a_restart_gets_each_message_once() {
     test.post("three").await;
     test.log_in("carol").await.expect(&["three"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_cause_no_push_and_the_count_covers_rooms_and_chats() {
+    let mut test = Fixture::start(&["bob"]).await;
+    let mut bob = test.subscriber("bob").await;
+    let events = ["affiliations", "subscribers", "config"]
+        .map(|it| format!("<event node='urn:xmpp:mucsub:nodes:{it}'/>"));
+    bob.set(
+        ROOM,
+        &subscription("bob").replace("</", &format!("{}</", events.concat())),
+    )
+    .await;
+    bob.log_out().await;
+    test.owner
+        .administer(ROOM, "jid='bob@localhost' affiliation='member'")
+        .await;
+    test.owner
+        .configure(ROOM, "muc#roomconfig_roomname", "New")
+        .await;
+    for count in 1..=4 {
+        let text = format!("text{count}");
+        if count % 2 == 1 {
+            test.post(&text).await;
+        } else {
+            test.owner.tell("bob", &text).await;
+        }
+        let push = test.service.take(&["node='bob'"]).await;
+        assert!(
+            push.contains(&text) && push.contains(&format!("<value>{count}</value>")),
+            "{push}"
+        );
+    }
+}

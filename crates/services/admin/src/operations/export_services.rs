@@ -13,12 +13,12 @@ use super::prelude::*;
 use super::pubsub::check_has_nodes;
 use super::room_options::{ListRoomOptions, RoomOption};
 use super::stored_xml::to_text;
-use crate::rooms::Room;
+use crate::rooms::{Follower, Room};
 
 /// A page ends once it has this many pubsub nodes and items.
 const PAGE_ENTRIES: usize = 100;
 
-/// Export a room's options, affiliations and messages. Its password is left out.
+/// Export a room's options, affiliations, followers and messages. Its password is left out.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ExportRoom {
@@ -34,6 +34,8 @@ pub(super) struct RoomExport {
     #[serde(skip_serializing_if = "Option::is_none")]
     room: Option<Room>,
     options: Vec<RoomOption>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    followers: Vec<Follower>,
     /// The archive, oldest first.
     messages: Vec<ExportedMessage>,
     /// The value of `after` for the next page; absent on the last page.
@@ -58,6 +60,7 @@ impl Operation for ExportRoom {
         };
         if self.after.is_none() {
             export.room = Some(room);
+            export.followers = cx.rooms()?.followers(&self.jid.0).await?;
             export.options = ListRoomOptions { jid: self.jid }.run(cx).await?.options;
         }
         Ok(export)

@@ -33,7 +33,8 @@ pub(super) async fn stats(call: &Call) -> CommandResult<Reply> {
     let value = match call.arguments.text("name")? {
         "registeredusers" => count_accounts(call, None).await?,
         "onlineusers" => count_sessions(call, None).await?,
-        "onlineusersnode" => count_sessions(call, node).await?,
+        // COMPAT: the library ejabberdapi always asks for Erlang's processes. Sessions are the nearest measure.
+        "onlineusersnode" | "processes" => count_sessions(call, node).await?,
         "uptimeseconds" => node_reports(call, node)
             .await?
             .first()
@@ -41,7 +42,7 @@ pub(super) async fn stats(call: &Call) -> CommandResult<Reply> {
         _ => {
             return Err(invalid(
                 "name",
-                "must be registeredusers, onlineusers, onlineusersnode or uptimeseconds",
+                "must be registeredusers, onlineusers, onlineusersnode, processes or uptimeseconds",
             ));
         }
     };

@@ -410,7 +410,7 @@ impl UndeliveredMessageHandler for PushNotifier {
                         .as_ref()
                         .is_some_and(|to| to.is_bare() || device.has_session(to));
                 let is_due = is_for_device
-                    && MessageClassification::of(stanza, SenderOrRecipient::Recipient).push
+                    && MessageClassification::of(message.stanza, SenderOrRecipient::Recipient).push
                         != PushUrgency::No
                     && chat_notifications::allows_push(stanza, account);
                 is_due.then(|| {

@@ -45,7 +45,8 @@ impl Room {
         after: &mut RoomInputOutcome,
     ) {
         let now = self.affiliations.of(account);
-        if account.local().is_none() {
+        // COMPAT: apps written for ejabberd expect only the MUC/Sub event.
+        if account.local().is_none() || self.settings.access.allows_subscription {
             return;
         }
         if self.settings.access.is_members_only

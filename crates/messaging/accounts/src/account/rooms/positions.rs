@@ -30,7 +30,7 @@ pub(in crate::account) struct RoomPositions {
     pub(super) has_timer: bool,
     pub(super) has_failed_write: bool,
     /// The messages for which a push notification was due since a client last confirmed one.
-    pub(super) unread: u64,
+    pub(in crate::account) unread: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

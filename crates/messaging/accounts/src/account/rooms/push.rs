@@ -113,8 +113,11 @@ impl Account {
             }
         }
         let rooms = self.rooms.get_or_insert_default();
-        rooms.unread += new.len() as u64;
-        let unread = rooms.unread;
+        // Only the confirmation of a wrapper resets the total, and an occupant gets none.
+        let mut unread = new.len() as u64;
+        if update.header.joined.is_empty() {
+            rooms.unread += std::mem::take(&mut unread);
+        }
         self.push_room_messages(&new, &update.header, unread, cx, step);
     }
 

@@ -180,7 +180,7 @@ impl Room {
     }
 
     fn unsubscribe(&mut self, account: &BareJid, step: &mut RoomInputOutcome) {
-        let Some(mut record) = self.followers.subscription(account.as_jid()).cloned() else {
+        let Some(mut record) = self.followers.list.get(account).cloned() else {
             return;
         };
         self.announce_subscription("unsubscribe", account, step);
