@@ -284,7 +284,8 @@ impl AccountSession {
         SessionView {
             jid: &self.key.jid,
             client: self.client,
-            is_connected: !self.detached,
+            // A closing session gets no more messages, so its device needs push.
+            is_connected: !self.detached && !self.is_held(),
             presence: self.presence.as_ref().map(|presence| &presence.stanza),
             feature_state: (self.features.as_ref())
                 .map_or(FeatureStateMap::EMPTY, |dialogue| &dialogue.feature_state),

@@ -10,8 +10,9 @@ use rookery_storage::backup::{
     AccountExportStore, AccountImportStore, MessageLogExportStore, MessageLogImportStore,
 };
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ForeignArchiveId, MessageIdDigest, MessageLog,
-    MessageLogPagingExt, MessageRetention, MessageStoragePurpose, SearchText,
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchiveRange, ForeignArchiveId,
+    MessageIdDigest, MessageLog, MessageLogPagingExt, MessageRetention, MessageStoragePurpose,
+    SearchText,
 };
 use rookery_storage::{
     AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore,
@@ -197,8 +198,22 @@ async fn use_logs(store: &PostgresStore, account: &BareJid) {
     store.owed_bytes(account).await.unwrap();
     store.tail(account).await.unwrap();
     store.span(account).await.unwrap();
+    scan_many(store, account).await;
     store
         .replace(account, *ids.last().unwrap(), "<message/>".into())
+        .await
+        .unwrap();
+}
+
+async fn scan_many(store: &PostgresStore, account: &BareJid) {
+    let range = ArchiveRange {
+        owner: account.clone(),
+        filter: ArchiveFilter::default(),
+        after: None,
+        before: None,
+    };
+    store
+        .scan_many(&[range], ArchivePageDirection::Oldest, 9, 4096)
         .await
         .unwrap();
 }

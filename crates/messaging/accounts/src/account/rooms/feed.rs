@@ -149,8 +149,12 @@ impl Account {
         };
         let page = cx.env.config.get().room_window().half();
         let mut due = None;
-        for session in self.sessions.iter().filter(|it| it.takes_messages()) {
-            // Without the list of rooms, a detached session's positions could not be stored.
+        for session in self.sessions.iter() {
+            if !session.takes_messages() && !rooms.feeds.contains_key(&session.key.id) {
+                continue;
+            }
+
+            // Without the list of rooms, the positions of a session that is not fed could not be stored.
             let needs_list = rooms.listed.is_none() && !session.is_held() && !session.suspended;
             let feed = rooms.feed(session.key.id);
             if needs_list
