@@ -1,17 +1,18 @@
 //! Accounts, rooms and pubsub services: creation, credentials, deletion, export and import.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{AccountBackup, AccountExportStore, AccountImportStore};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    AccountStore, EntityCreateOutcome, RosterUpdate, RosterWrite, ScramCredentials, StoreError,
-    StoredEntityKind,
+    AccountStore, EntityCreateOutcome, RosterWrite, ScramCredentials, StoreError, StoredEntityKind,
 };
 
 use crate::records::{RecordColumns, read_records_with_terms};
-use crate::rosters::{read_roster, with_roster};
-use crate::statement::{Statement, address, bound, column, localpart, value};
+use crate::rosters::{read_roster, with_contacts};
+use crate::statement::{Statement, address, array, bound, column, localpart, only, value};
 use crate::store::PostgresStore;
 
 #[async_trait]
@@ -142,27 +143,51 @@ impl AccountImportStore for PostgresStore {
         &self,
         backup: AccountBackup,
     ) -> Result<EntityCreateOutcome, StoreError> {
+        let created = self.import_accounts(vec![backup]).await?;
+        Ok(outcome(created == [EntityCreateOutcome::New]))
+    }
+
+    async fn import_accounts(
+        &self,
+        backups: Vec<AccountBackup>,
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let import = Statement::write(
-            "SELECT rookery.import_entity($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)
-            FROM rookery.begin_write($1)",
-        );
-        let import = import
-            .with_address(&backup.account)
-            .with(backup.entity.to_record());
-        let items = backup.roster.items.into_iter().map(RosterWrite::Put);
-        let removals = backup
-            .roster
-            .tombstones
-            .into_iter()
-            .map(RosterWrite::Remove);
-        let roster = RosterUpdate {
-            account: backup.account,
-            version: backup.roster.version,
-            floor: backup.roster.floor,
-            writes: removals.chain(items).collect(),
-        };
-        let import = RecordColumns::of_backup(backup.data).add_to(with_roster(import, roster));
-        Ok(outcome(value(&self.database.run(import).await?)?))
+            "SELECT rookery.import_entities(
+                $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18
+            ) FROM rookery.begin_write($1)",
+        )
+        .with_each(&backups, |it| it.account.domain().to_owned())
+        .with_each(&backups, |it| localpart(&it.account))
+        .with_each(&backups, |it| it.entity.to_record())
+        .with_each(&backups, |it| it.roster.version.cast_signed())
+        .with_each(&backups, |it| it.roster.floor.cast_signed());
+        let (mut contacts, mut contact_entities) = (Vec::new(), Vec::new());
+        let (mut records, mut record_entities) = (Vec::new(), Vec::new());
+        for (number, AccountBackup { roster, data, .. }) in (1_i32..).zip(backups) {
+            // An item replaces a tombstone of the same contact.
+            let removals = roster
+                .tombstones
+                .into_iter()
+                .filter(|it| it.removed >= roster.floor);
+            let removals = removals.map(|it| (it.jid.clone(), RosterWrite::Remove(it)));
+            let items = roster
+                .items
+                .into_iter()
+                .map(|it| (it.jid.clone(), RosterWrite::Put(it)));
+            contacts.extend(
+                removals
+                    .chain(items)
+                    .collect::<BTreeMap<_, _>>()
+                    .into_values(),
+            );
+            contact_entities.resize(contacts.len(), number);
+            records.extend(data);
+            record_entities.resize(records.len(), number);
+        }
+        let import = with_contacts(import.with(contact_entities), contacts);
+        let import = RecordColumns::of_backup(records).add_to(import.with(record_entities));
+        let are_new = array(only(&self.database.run(import).await?)?, 0)?;
+        Ok(are_new.into_iter().map(outcome).collect())
     }
 }
 

@@ -32,9 +32,17 @@ impl RosterStore for PostgresStore {
 }
 
 /// Adds the five parameters of a roster update: the version, the floor and three arrays of changes.
-pub(crate) fn with_roster(statement: Statement, update: RosterUpdate) -> Statement {
+fn with_roster(statement: Statement, update: RosterUpdate) -> Statement {
+    let statement = statement
+        .with(update.version.cast_signed())
+        .with(update.floor.cast_signed());
+    with_contacts(statement, update.writes)
+}
+
+/// Adds the arrays of contacts, items and removal versions.
+pub(crate) fn with_contacts(statement: Statement, writes: Vec<RosterWrite>) -> Statement {
     let (mut contacts, mut items, mut removals) = (Vec::new(), Vec::new(), Vec::new());
-    for write in update.writes {
+    for write in writes {
         let (contact, item, removed) = match &write {
             RosterWrite::Put(item) => (&item.jid, Some(item.to_record()), None),
             RosterWrite::RemoveUnlisted(jid) => (jid, None, None),
@@ -44,12 +52,7 @@ pub(crate) fn with_roster(statement: Statement, update: RosterUpdate) -> Stateme
         items.push(item);
         removals.push(removed);
     }
-    statement
-        .with(update.version.cast_signed())
-        .with(update.floor.cast_signed())
-        .with(contacts)
-        .with(items)
-        .with(removals)
+    statement.with(contacts).with(items).with(removals)
 }
 
 /// Reads the roster from a result of `rookery.read_entity`.

@@ -5,6 +5,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::stream::BoxStream;
 use rookery_stanza::BareJid;
 
@@ -44,6 +45,17 @@ pub struct MessageRowBackup {
     pub row: MessageRow,
     /// Digest of the stanza's `id` attribute, by which a retraction finds the message; `None` if it is not archived.
     pub origin: Option<MessageIdDigest>,
+}
+
+/// Consecutive messages of one log, as [`MessageLogImportStore::import_rows`] takes them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageLogBackup {
+    /// The owner of the log.
+    pub account: BareJid,
+    /// The messages, oldest first.
+    pub rows: Vec<MessageRowBackup>,
+    /// The last id that the original log assigned.
+    pub end: Option<StoredMessageId>,
 }
 
 /// One page of messages exported from an account's message log.
@@ -101,6 +113,14 @@ pub trait AccountImportStore: Send + Sync {
         &self,
         account: AccountBackup,
     ) -> Result<EntityCreateOutcome, StoreError>;
+
+    /// Like [`Self::import_account`] for each of several different accounts. A backend should need one round trip.
+    async fn import_accounts(
+        &self,
+        accounts: Vec<AccountBackup>,
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
+        try_join_all(accounts.into_iter().map(|it| self.import_account(it))).await
+    }
 }
 
 /// Restores message logs from a backup.
@@ -116,6 +136,14 @@ pub trait MessageLogImportStore: Send + Sync {
         rows: Vec<MessageRowBackup>,
         end: Option<StoredMessageId>,
     ) -> Result<(), StoreError>;
+
+    /// Like [`Self::import_rows`] for each of several different logs. A backend should need one round trip.
+    async fn import_logs(&self, logs: Vec<MessageLogBackup>) -> Result<(), StoreError> {
+        let imports = logs
+            .into_iter()
+            .map(|it| async move { self.import_rows(&it.account, it.rows, it.end).await });
+        try_join_all(imports).await.map(drop)
+    }
 }
 
 // === impl MessageLogExportPage ===

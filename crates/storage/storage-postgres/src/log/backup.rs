@@ -4,13 +4,14 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{
-    MessageLogExportPage, MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
+    MessageLogBackup, MessageLogExportPage, MessageLogExportStore, MessageLogImportStore,
+    MessageRowBackup,
 };
 use rookery_storage::message_log::{MessageToStore, PAGE_BYTES, StoredMessageId};
 
 use super::columns::{MessageColumns, optional_id};
 use super::scan::{self, PageLimits};
-use crate::statement::{Statement, bound};
+use crate::statement::{Statement, bound, localpart};
 use crate::store::PostgresStore;
 
 const EXPORT_PAGE: PageLimits = PageLimits {
@@ -62,32 +63,48 @@ impl MessageLogImportStore for PostgresStore {
         rows: Vec<MessageRowBackup>,
         end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
-        let Some(end) = end.max(rows.last().map(|message| message.row.id)) else {
-            return Ok(());
-        };
+        let account = account.clone();
+        self.import_logs(vec![MessageLogBackup { account, rows, end }])
+            .await
+    }
+
+    async fn import_logs(&self, logs: Vec<MessageLogBackup>) -> Result<(), StoreError> {
         let (mut messages, mut foreign_ids) = (MessageColumns::default(), Vec::new());
-        for MessageRowBackup { row, origin } in rows {
-            foreign_ids.push(row.foreign_id.map(|id| id.as_str().to_owned()));
-            let words = self.searchable.words(account, &row.payload);
-            let message = MessageToStore {
-                ingress: row.ingress,
-                received: row.received,
-                origin,
-                with: row.with,
-                purpose: row.purpose,
-                payload: row.payload,
-            };
-            messages.push(row.id, &message, words);
+        let (mut ends, mut log_numbers) = (Vec::new(), Vec::new());
+        let logs = logs
+            .into_iter()
+            .filter_map(|log| Some((log.end.max(log.rows.last().map(|it| it.row.id))?, log)));
+        for (number, (end, log)) in (1_i32..).zip(logs) {
+            for MessageRowBackup { row, origin } in log.rows {
+                log_numbers.push(number);
+                foreign_ids.push(row.foreign_id.map(|id| id.as_str().to_owned()));
+                let words = self.searchable.words(&log.account, &row.payload);
+                let message = MessageToStore {
+                    ingress: row.ingress,
+                    received: row.received,
+                    origin,
+                    with: row.with,
+                    purpose: row.purpose,
+                    payload: row.payload,
+                };
+                messages.push(row.id, &message, words);
+            }
+            ends.push((log.account, end));
+        }
+        if ends.is_empty() {
+            return Ok(());
         }
         let import = Statement::write(
-            "SELECT rookery.import_messages(
-                $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20
+            "SELECT rookery.import_logs(
+                $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21
             ) FROM rookery.begin_write($1)",
-        )
-        .with_address(account)
-        .with(end.order().cast_signed())
-        .with(end.salt().cast_signed())
-        .with(foreign_ids);
+)
+.with_each(&ends, |(account, _)| account.domain().to_owned())
+.with_each(&ends, |(account, _)| localpart(account))
+.with_each(&ends, |(_, end)| end.order().cast_signed())
+.with_each(&ends, |(_, end)| end.salt().cast_signed())
+.with(log_numbers)
+.with(foreign_ids);
         let (write, pool) = (messages.add_to(import), self.database.writers.clone());
         let imported =
             self.database.detach(

@@ -20,7 +20,7 @@ use crate::statement::{Statement, column, unsigned};
 #[derive(Clone, Debug)]
 pub(crate) struct SearchableDomains(DomainSet);
 
-/// Messages as thirteen arrays, in the order in which `rookery.append` and `rookery.import_messages` take them.
+/// Messages as thirteen arrays, in the order in which `rookery.append` and `rookery.import_logs` take them.
 #[derive(Debug, Default)]
 pub(super) struct MessageColumns {
     sort_keys: Vec<i64>,

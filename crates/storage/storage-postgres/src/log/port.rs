@@ -9,8 +9,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchiveRange, DueLogsPage,
     ForeignArchiveId, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
-    MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionLease,
-    RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter, scan_each,
+    MessageLogScanResult, MessageLogSize, MessageRetention, MessageRow, NewMessageRow,
+    RetentionLease, RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter, scan_each,
 };
 use rookery_storage::{OpenForWritingResult, StoreError, WriteFencingToken};
 use tokio_postgres::Row;
@@ -18,7 +18,7 @@ use tokio_postgres::Row;
 use super::columns::{self, optional_id};
 use super::scan::{self, PageLimits};
 use crate::maintenance::purge_erased;
-use crate::statement::{Statement, bound, column, only, optional, unsigned, value};
+use crate::statement::{Statement, bound, column, localpart, only, optional, unsigned, value};
 use crate::store::PostgresStore;
 
 /// Reads archived messages by id, until their payloads reach `$5` bytes. Returns a row of nulls for an unknown id.
@@ -84,6 +84,20 @@ impl MessageLog for PostgresStore {
         let rows = self.database.run(read.with_address(account)).await?;
         let tail = rows.first().map(|row| read_tail(row, 0));
         Ok(tail.transpose()?.unwrap_or_default())
+    }
+
+    async fn sizes(&self, accounts: &[BareJid]) -> Result<Vec<MessageLogSize>, StoreError> {
+        let read = Statement::read("SELECT * FROM rookery.log_sizes($1, $2)")
+            .with_each(accounts, |it| it.domain().to_owned())
+            .with_each(accounts, localpart);
+        let size = |row| {
+            Ok(MessageLogSize {
+                tail: read_tail(row, 0)?,
+                archived: unsigned(row, 3)?,
+            })
+        };
+        let rows = self.database.run(read).await?;
+        rows.iter().map(size).collect()
     }
 
     async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {

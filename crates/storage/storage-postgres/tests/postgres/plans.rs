@@ -227,6 +227,7 @@ async fn copy_and_trim_log(store: &PostgresStore, account: &BareJid) {
     let foreign_id = ForeignArchiveId::parse("foreign").unwrap();
     rows.last_mut().unwrap().row.foreign_id = Some(foreign_id.clone());
     store.import_rows(account, rows, last).await.unwrap();
+    store.sizes(std::slice::from_ref(account)).await.unwrap();
     store
         .find_foreign(account, &foreign_id)
         .await

@@ -1,7 +1,9 @@
 //! Conformance tests for backup export and import.
 
+mod batches;
 mod foreign_ids;
 
+pub use batches::*;
 pub use foreign_ids::*;
 
 use rookery_stanza::{BareJid, Jid};
@@ -55,6 +57,7 @@ macro_rules! backup_suite {
             an_account_is_restored_unchanged
             a_restore_skips_an_existing_account
             entities_without_keys_or_localpart_are_exported_and_restored
+            a_batch_keeps_its_accounts_and_logs_apart
             a_log_is_restored_unchanged
             foreign_ids_are_kept_and_found_while_their_messages_are_archived
             a_restored_log_continues_above_its_last_id

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use rookery_stanza::BareJid;
 
 use crate::error::StoreError;
@@ -75,6 +75,15 @@ pub struct LastIdAndUndeliveredCount {
     pub last: Option<StoredMessageId>,
     /// Number of undelivered messages: those whose receipt no client has confirmed.
     pub owed: u64,
+}
+
+/// The end and the message counts of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MessageLogSize {
+    /// The last id, and the number of undelivered messages.
+    pub tail: LastIdAndUndeliveredCount,
+    /// The number of archived messages.
+    pub archived: u64,
 }
 
 /// The storage trait for the message logs of all accounts, rooms and pubsub services.
@@ -204,6 +213,20 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         filter: ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError>;
+
+    /// The sizes of several logs, in order. May take time proportional to their messages.
+    async fn sizes(&self, accounts: &[BareJid]) -> Result<Vec<MessageLogSize>, StoreError> {
+        let sizes = accounts.iter().map(|account| async move {
+            let archived = self
+                .count(account, ArchiveFilter::default(), u32::MAX as usize)
+                .await? as u64;
+            Ok(MessageLogSize {
+                tail: self.tail(account).await?,
+                archived,
+            })
+        });
+        try_join_all(sizes).await
+    }
 
     /// The ids of the oldest and the newest archived message; `None` if the archive is empty.
     async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError>;
