@@ -25,7 +25,7 @@ def announce(durability: str) -> None:
 class Postgres:
     """A PostgreSQL with synchronous commit, 1 GB of buffers, and otherwise its default settings."""
 
-    def __init__(self, directory: Path, primary: "Postgres | None" = None):
+    def __init__(self, directory: Path, primary: "Postgres | None" = None, max_wal_size: str = "8GB"):
         programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
         (self.port,) = free_ports(1)
         self.standby: Postgres | None = None
@@ -37,7 +37,7 @@ class Postgres:
             source = primary.url("postgres") + "?application_name=standby"
             init = [str(programs / "pg_basebackup"), "--write-recovery-conf", "--checkpoint=fast", "--dbname", source]
         subprocess.run([*init, "--no-sync", "-D", directory], user=user, cwd="/", check=True, capture_output=True)
-        settings = ["-c", "shared_buffers=1GB", "-c", "max_wal_size=8GB", "-c", "log_min_messages=panic"]
+        settings = ["-c", "shared_buffers=1GB", "-c", f"max_wal_size={max_wal_size}", "-c", "log_min_messages=panic"]
         command = [str(programs / "postgres"), "-D", str(directory), "-p", str(self.port), "-k", "", *settings]
         self.process = subprocess.Popen(command, user=user, cwd="/")
         ready = [str(programs / "pg_isready"), "--quiet", "--dbname", self.url("postgres")]
