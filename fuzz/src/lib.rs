@@ -9,6 +9,8 @@
 pub mod configuration;
 pub mod cpim;
 pub mod data_form;
+#[cfg(feature = "import")]
+pub mod import;
 pub mod jid;
 pub mod negotiation;
 pub mod proxy_header;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::{fs, panic};
 
 use rookery_fuzz::{
-    configuration, cpim, data_form, jid, negotiation, proxy_header, records, sasl, scanner, stanza,
-    stream_management,
+    configuration, cpim, data_form, import, jid, negotiation, proxy_header, records, sasl, scanner,
+    stanza, stream_management,
 };
 use rookery_stanza::BareJid;
 
@@ -115,4 +115,24 @@ fn proxy_headers_parse_the_same_however_input_is_split() {
 #[test]
 fn accepted_cpim_and_pidf_map_to_well_formed_stanzas() {
     check_corpus("cpim", cpim::check);
+}
+
+#[test]
+fn other_servers_data_is_read_the_same_each_time() {
+    check_corpus("import", import::check);
+}
+
+/// Guards against a vacuous target: each seed must reach its reader's records.
+#[test]
+fn import_seeds_are_read_without_damage() {
+    for seed in fs::read_dir(folder("import")).unwrap() {
+        let path = seed.unwrap().path();
+        let sink = import::read(&fs::read(&path).unwrap());
+        assert_eq!(sink.report.damage, [], "{}", path.display());
+        assert!(
+            sink.records.len() + sink.messages.len() > 0,
+            "{}",
+            path.display()
+        );
+    }
 }

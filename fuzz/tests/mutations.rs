@@ -1,4 +1,4 @@
-//! Random mutations of the corpus of `configuration`, the target that `fuzz/run same` does not run under libFuzzer.
+//! Random mutations of the corpora of `configuration` and `import`, which `fuzz/run same` does not run under libFuzzer.
 //!
 //! Without coverage guidance this finds less per second than `fuzz/run 60 configuration`, but it needs no instrumented
 //! build of the whole server. The inputs are the same in every run.
@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, panic};
 
-use rookery_fuzz::configuration;
+use rookery_fuzz::{configuration, import};
 
 /// Number of inputs: as many as libFuzzer tries in five seconds.
 const INPUTS: u32 = 600;
@@ -89,13 +89,22 @@ impl Mutator {
     }
 }
 
-#[test]
-fn mutated_configurations_round_trip_or_report_the_error_location() {
-    let mutator = Mutator::of("configuration");
+fn check_mutations(target: &str, check: fn(&[u8])) {
+    let mutator = Mutator::of(target);
     let mut rng = Xorshift(0x9E37_79B9_7F4A_7C15);
     for _ in 0..INPUTS {
         let mutated = mutator.mutated(&mut rng);
-        let tried = panic::catch_unwind(|| configuration::check(&mutated));
+        let tried = panic::catch_unwind(|| check(&mutated));
         assert!(tried.is_ok(), "{}", String::from_utf8_lossy(&mutated));
     }
+}
+
+#[test]
+fn mutated_configurations_round_trip_or_report_the_error_location() {
+    check_mutations("configuration", configuration::check);
+}
+
+#[test]
+fn mutated_data_of_other_servers_is_read_the_same_each_time() {
+    check_mutations("import", import::check);
 }
