@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join, join3};
+use futures_util::future::{BoxFuture, FutureExt, OptionFuture, join, join3};
 use rookery_lifecycle::TaskScope;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -240,6 +240,38 @@ impl Connection {
             .iter()
             .any(|it| matches!(it, SimpleQueryMessage::Row(_))))
     }
+}
+
+/// Connects to a database that is not a store, at the first host of `url` that accepts. The caller runs the returned
+/// future, which does the connection's I/O. Blocks to read TLS files.
+///
+/// # Errors
+/// The outer one for an unusable URL, the inner one for a failed connection. Neither quotes the password.
+pub async fn connect_to(
+    url: &str,
+) -> Result<Result<(Client, BoxFuture<'static, ()>), String>, PostgresConfigError> {
+    let config = PostgresConfig {
+        url: url.to_owned(),
+        ..PostgresConfig::default()
+    };
+    let mut failures = Vec::new();
+    for target in read_targets(&config)? {
+        let connect = async {
+            if let Some(tls) = &target.tls {
+                let (client, socket) = target.settings.connect(tls.clone()).await?;
+                Ok::<_, Failure>((client, socket.map(drop).boxed()))
+            } else {
+                let (client, socket) = target.settings.connect(NoTls).await?;
+                Ok((client, socket.map(drop).boxed()))
+            }
+        };
+        match timeout(TCP_TIMEOUT, Box::pin(connect)).await {
+            Ok(Ok(connected)) => return Ok(Ok(connected)),
+            Ok(Err(failure)) => failures.push(failure.to_string()),
+            Err(_) => failures.push("timed out connecting".to_owned()),
+        }
+    }
+    Ok(Err(failures.join("; ")))
 }
 
 pub(crate) fn read_targets(

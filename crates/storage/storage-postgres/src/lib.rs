@@ -34,6 +34,7 @@ mod store;
 mod url;
 
 pub use config::{PostgresConfig, PostgresConfigError, PostgresDurability, PostgresTlsConfig};
+pub use connection::connect_to;
 pub use metrics::PostgresBackendLabel;
 pub use schema::{SCHEMA_VERSION, schema_script};
 pub use store::{PostgresOpenError, PostgresStore};

@@ -1,0 +1,286 @@
+//! Converts credentials, bans, roster items and privacy lists.
+
+use data_encoding::BASE64;
+use rookery_import_stream::{AccountData, Contact, parse_xml, xml_text};
+use rookery_stanza::date;
+use rookery_xml::Element;
+use serde::{Deserialize, Serialize};
+
+use crate::join::{Key, Part, Parts};
+use crate::output::{Converted, Output, non_empty};
+use crate::term::Term;
+use crate::xml::XmlWriter;
+
+const BANNED: &str = "jabber:ejabberd:banned";
+const PRIVACY: &str = "jabber:iq:privacy";
+/// Starts the random password of a banned account: `BANNED_ACCOUNT--date--random--reason`.
+const BANNED_PASSWORD: &str = "BANNED_ACCOUNT--";
+
+/// The state of a roster item, in the words of Mnesia or the letters of SQL.
+pub(crate) struct RosterState<'a> {
+    pub(crate) subscription: &'a str,
+    pub(crate) ask: &'a str,
+    /// The text and the other children of the contact's request.
+    pub(crate) status: &'a str,
+    pub(crate) extensions: &'a [Term<'a>],
+}
+
+/// A rule of a privacy list. Among rules of equal `order`, denials sort first, as the block list needs.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct PrivacyItem {
+    pub(crate) order: u64,
+    pub(crate) is_allowed: bool,
+    /// A word of Mnesia or a letter of SQL.
+    pub(crate) kind: String,
+    pub(crate) value: String,
+    /// All stanzas, IQs, messages, inbound presence and outbound presence.
+    pub(crate) matches: [bool; 5],
+}
+
+/// Decodes SCRAM keys. The stored key may start with the name of its hash.
+pub(crate) fn scram(
+    stored_key: &str,
+    server_key: &str,
+    salt: &str,
+    iterations: u64,
+) -> Result<AccountData, String> {
+    let decode = |text: &str| {
+        BASE64
+            .decode(text.trim().as_bytes())
+            .map_err(|_| "a SCRAM key is not base64".to_owned())
+    };
+    Ok(AccountData::ScramKeys {
+        salt: decode(salt)?,
+        iterations: iterations
+            .try_into()
+            .map_err(|_| "the iteration count is too large")?,
+        stored_key: decode(stored_key.split_once(':').map_or(stored_key, |it| it.1))?,
+        server_key: decode(server_key)?,
+    })
+}
+
+/// Takes a row of the account table. An account with a damaged credential still keeps its name and data.
+pub(crate) fn login(credential: Result<AccountData, String>, out: &mut Output<'_>) -> Converted {
+    if credential.is_err() {
+        out.account(AccountData::Exists)?;
+    }
+    out.join(Key::Login(out.owner), Part::Credential(credential?))
+}
+
+/// Emits the credential of an account that has no ban in its private XML.
+pub(crate) fn credential(credential: AccountData, out: &mut Output<'_>) -> Converted {
+    if let AccountData::Password(password) = &credential
+        && let Some(details) = password.strip_prefix(BANNED_PASSWORD)
+    {
+        let mut details = details.splitn(3, "--");
+        let since = details.next().and_then(|it| {
+            time(&format!(
+                "{}-{}-{}Z",
+                it.get(..4)?,
+                it.get(4..6)?,
+                it.get(6..)?
+            ))
+        });
+        out.account(AccountData::Ban {
+            reason: details.nth(1).and_then(non_empty),
+            since: since.unwrap_or(0),
+        })?;
+    }
+    out.account(usable(credential))
+}
+
+/// Emits a ban and the account's real credentials. Version 24.06 and some later ones move these into the ban.
+pub(crate) fn banned(
+    ban: AccountData,
+    saved: Option<AccountData>,
+    mut parts: Parts<'_>,
+    out: &mut Output<'_>,
+) -> Converted {
+    let mut credentials = Vec::new();
+    while let Some(part) = parts.next()? {
+        if let Part::Credential(credential) = part.data {
+            credentials.push(credential);
+        }
+    }
+    if let Some(saved) = saved
+        && !credentials.is_empty()
+    {
+        credentials = vec![saved];
+    }
+    credentials
+        .into_iter()
+        .map(usable)
+        .chain([ban])
+        .try_for_each(|it| out.account(it))
+}
+
+fn usable(credential: AccountData) -> AccountData {
+    match credential {
+        AccountData::Password(it) if it.is_empty() || it.starts_with(BANNED_PASSWORD) => {
+            AccountData::Exists
+        }
+        other => other,
+    }
+}
+
+fn time(text: &str) -> Option<u64> {
+    date::parse(text)?.try_into().ok()
+}
+
+pub(crate) fn private_xml(namespace: &str, xml: String, out: &mut Output<'_>) -> Converted {
+    if namespace != BANNED {
+        return out.account(AccountData::PrivateXml(xml));
+    }
+    let Ok(ban) = parse_xml(&xml) else {
+        out.join(
+            Key::Login(out.owner),
+            Part::Ban(
+                AccountData::Ban {
+                    reason: None,
+                    since: 0,
+                },
+                None,
+            ),
+        )?;
+        return Err("the ban is not valid XML; the account stays banned"
+            .to_owned()
+            .into());
+    };
+    // Lifting a ban leaves an empty element.
+    if ban.children().next().is_none() {
+        return Ok(());
+    }
+    let text = |parent: &Element, name| {
+        parent
+            .child(name, BANNED)
+            .and_then(|it| non_empty(it.text()))
+    };
+    let saved = ban
+        .child("password", BANNED)
+        .and_then(|it| match text(it, "storedkey") {
+            Some(key) => scram(
+                &key,
+                &text(it, "serverkey")?,
+                &text(it, "salt")?,
+                text(it, "iterationcount")?.parse().ok()?,
+            )
+            .ok(),
+            None => non_empty(it.text()).map(AccountData::Password),
+        });
+    let since = text(&ban, "bandate").and_then(|it| time(&it)).unwrap_or(0);
+    out.join(
+        Key::Login(out.owner),
+        Part::Ban(
+            AccountData::Ban {
+                reason: text(&ban, "reason"),
+                since,
+            },
+            saved,
+        ),
+    )
+}
+
+pub(crate) fn roster_item(
+    mut contact: Contact,
+    state: &RosterState<'_>,
+    out: &mut Output<'_>,
+) -> Converted {
+    (contact.to, contact.from) = match state.subscription.trim() {
+        "B" | "both" => (true, true),
+        "T" | "to" => (true, false),
+        "F" | "from" => (false, true),
+        "N" | "none" | "" => (false, false),
+        _ => return Err("the subscription state is unknown".to_owned().into()),
+    };
+    contact.ask = matches!(state.ask, "B" | "both" | "O" | "out" | "S" | "subscribe");
+    if matches!(state.ask, "B" | "both" | "I" | "in") {
+        request(&contact.jid, state, out)?;
+        // ejabberd keeps a stranger's request as a hidden roster item.
+        if contact
+            == (Contact {
+                jid: contact.jid.clone(),
+                ..Contact::default()
+            })
+        {
+            return Ok(());
+        }
+    }
+    out.account(AccountData::Contact(contact))
+}
+
+fn request(from: &str, state: &RosterState<'_>, out: &mut Output<'_>) -> Converted {
+    let mut xml = XmlWriter::default();
+    xml.open("presence")?;
+    for (name, value) in [("type", "subscribe"), ("from", from), ("to", out.owner)] {
+        xml.attribute(name, value)?;
+    }
+    xml.end_attributes();
+    if !state.status.is_empty() {
+        xml.open("status")?;
+        xml.end_attributes();
+        xml.text(state.status);
+        xml.close("status");
+    }
+    for extension in state.extensions {
+        match extension.xml() {
+            Ok(text) => xml.0.push_str(&text),
+            Err(_) => out.omitted("extensions of subscription requests that are not stored as XML"),
+        }
+    }
+    xml.close("presence");
+    out.account(AccountData::Request {
+        from: from.to_owned(),
+        xml: Some(xml.0),
+    })
+}
+
+pub(crate) fn privacy_rows(name: &str, mut parts: Parts<'_>, out: &mut Output<'_>) -> Converted {
+    let mut items = Vec::new();
+    while let Some(part) = parts.next()? {
+        if let Part::PrivacyItem(item) = part.data {
+            items.push(item);
+        }
+    }
+    privacy_list(name, items, out)
+}
+
+pub(crate) fn privacy_list(
+    name: &str,
+    mut items: Vec<PrivacyItem>,
+    out: &mut Output<'_>,
+) -> Converted {
+    items.sort_unstable();
+    let mut list = Element::new("list", PRIVACY).with_attribute("name", name.to_owned());
+    for item in items {
+        let kind = match item.kind.as_str() {
+            "n" | "none" => None,
+            "j" | "jid" => Some("jid"),
+            "g" | "group" => Some("group"),
+            "s" | "subscription" => Some("subscription"),
+            _ => {
+                out.sink
+                    .damaged(out.owner, out.place, &"a privacy rule has an unknown type");
+                continue;
+            }
+        };
+        let mut rule = Element::new("item", PRIVACY)
+            .with_attribute("action", if item.is_allowed { "allow" } else { "deny" })
+            .with_attribute("order", item.order.to_string());
+        if let Some(kind) = kind {
+            rule = rule
+                .with_attribute("type", kind)
+                .with_attribute("value", item.value);
+        }
+        let [matches_all, matches @ ..] = item.matches;
+        for (name, matches) in ["iq", "message", "presence-in", "presence-out"]
+            .into_iter()
+            .zip(matches)
+        {
+            if matches && !matches_all {
+                rule.push(Element::new(name, PRIVACY));
+            }
+        }
+        list.push(rule);
+    }
+    out.account(AccountData::PrivacyList(xml_text(&list)))
+}

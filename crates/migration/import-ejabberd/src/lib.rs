@@ -1,0 +1,37 @@
+//! Reads ejabberd's data: its SQL tables, the output of `ejabberdctl dump`, and its uploads.
+//!
+//! `sql` and `mnesia` take the two formats apart. `account`, `group`, `pubsub` and `room` convert what they share, and
+//! `join` brings together the records that span several tables.
+
+mod account;
+mod compressed;
+mod group;
+mod join;
+mod mnesia;
+mod output;
+mod pubsub;
+mod room;
+mod sql;
+mod term;
+#[cfg(test)]
+mod tests;
+mod uploads;
+mod xml;
+
+use std::path::PathBuf;
+
+pub use compressed::decompress_xml;
+pub use mnesia::{is_dump, read_dump, read_dump_bytes};
+pub use sql::read_sql;
+pub use term::{Term, parse_term};
+
+/// What the source does not tell.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The host of a database without `server_host`, unless it evidently belongs to one of `hosts`.
+    pub host: Option<String>,
+    /// The hosts that Rookery serves.
+    pub hosts: Vec<String>,
+    /// The `docroot` of `mod_http_upload`.
+    pub uploads: Option<PathBuf>,
+}
