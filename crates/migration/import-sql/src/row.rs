@@ -51,6 +51,7 @@ pub struct Value<'a> {
 
 impl<'a> Row<'a> {
     /// The value at `index` of [`Selection::columns`](crate::Selection::columns); `NULL` if the table lacks the column.
+    #[inline]
     pub fn get(&self, index: usize) -> Value<'a> {
         let position = self.positions.get(index).copied().flatten();
         match position.and_then(|it| self.fields.get(it)) {
@@ -80,6 +81,7 @@ impl<'a> Value<'a> {
     }
 
     /// The unescaped bytes.
+    #[inline]
     pub fn bytes(self) -> Cow<'a, [u8]> {
         match self.encoding {
             Encoding::Null | Encoding::Plain => self.raw.into(),
@@ -95,6 +97,7 @@ impl<'a> Value<'a> {
     }
 
     /// The unescaped text.
+    #[inline]
     pub fn text(self) -> Result<Cow<'a, str>, String> {
         let text = match self.bytes() {
             Cow::Borrowed(bytes) => str::from_utf8(bytes).ok().map(Cow::Borrowed),
@@ -110,7 +113,11 @@ impl<'a> Value<'a> {
 
     /// The value as a whole number.
     pub fn number(self) -> Result<u64, String> {
-        let number = str::from_utf8(self.raw).ok().and_then(|it| it.parse().ok());
+        let append =
+            |sum: u64, it: &u8| it.is_ascii_digit().then(|| sum * 10 + u64::from(it - b'0'));
+        // 19 digits cannot overflow.
+        let digits = Some(self.raw).filter(|it| (1..=19).contains(&it.len()));
+        let number = digits.and_then(|it| it.iter().try_fold(0, append));
         number.ok_or_else(|| "a value is not a whole number".to_owned())
     }
 
