@@ -13,6 +13,7 @@ mod format;
 mod generated;
 mod import;
 mod log;
+mod migration;
 mod node;
 mod output;
 mod overview;
@@ -111,6 +112,10 @@ enum CliCommand {
     /// Create, list, verify and restore backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Bring accounts, rooms, archives and files from ejabberd, Prosody or an XEP-0227 export
+    Import(migration::ImportArgs),
+    /// Write all accounts as XEP-0227 files, for another server
+    Export(migration::export::ExportArgs),
     /// Adopt or copy the store, rotate its token key, or print the PostgreSQL schema
     #[command(subcommand)]
     Store(store::StoreCommand),
@@ -221,6 +226,8 @@ impl CliCommand {
             | Self::Admin(_)
             | Self::Cluster(_)
             | Self::Backup(_)
+            | Self::Import(_)
+            | Self::Export(_)
             | Self::Store(_)
             | Self::Check(_) => true,
             _ => false,
@@ -255,6 +262,10 @@ fn execute(cli: Cli) -> Result<(), CliError> {
         CliCommand::Raft(command) => cluster::raft(command, &for_server(file)?, format),
         CliCommand::Admin(command) => admin::execute(command, format),
         CliCommand::Backup(command) => backup::execute(command, &for_store(file)?, format),
+        CliCommand::Import(arguments) => migration::execute(arguments, file, format),
+        CliCommand::Export(arguments) => {
+            migration::export::execute(arguments, &for_store(file)?, format)
+        }
         CliCommand::Store(command) => store::execute(command, file, format),
         CliCommand::Log(command) => log::execute(command, &load(file)?.config),
         CliCommand::Bench(command) => bench::execute(&command),

@@ -5,8 +5,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use rookery_stanza::BareJid;
 
 use crate::account::EntityCreateOutcome;
@@ -15,6 +14,19 @@ use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
 use crate::message_log::{MessageIdDigest, MessageRow, StoredMessageId};
 use crate::roster::Roster;
+
+/// Few enough that several batches at once fit into a backend's queues.
+const CONCURRENT_OPERATIONS: usize = 128;
+
+/// Runs a batch as single operations, and returns their results in order.
+pub(crate) async fn run_batch<T>(
+    operations: Vec<impl Future<Output = Result<T, StoreError>>>,
+) -> Result<Vec<T>, StoreError> {
+    stream::iter(operations)
+        .buffered(CONCURRENT_OPERATIONS)
+        .try_collect()
+        .await
+}
 
 /// All stored data of an account, except its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,7 +131,13 @@ pub trait AccountImportStore: Send + Sync {
         &self,
         accounts: Vec<AccountBackup>,
     ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
-        try_join_all(accounts.into_iter().map(|it| self.import_account(it))).await
+        run_batch(
+            accounts
+                .into_iter()
+                .map(|it| self.import_account(it))
+                .collect(),
+        )
+        .await
     }
 }
 
@@ -142,7 +160,7 @@ pub trait MessageLogImportStore: Send + Sync {
         let imports = logs
             .into_iter()
             .map(|it| async move { self.import_rows(&it.account, it.rows, it.end).await });
-        try_join_all(imports).await.map(drop)
+        run_batch(imports.collect()).await.map(drop)
     }
 }
 

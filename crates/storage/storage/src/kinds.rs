@@ -21,6 +21,7 @@ pub const ALL: &[&str] = &[
     "host.options",
     "host.reserved_name",
     "host.revision",
+    "host.scram",
     "invitation",
     "invited_by",
     "last_activity",
@@ -43,6 +44,7 @@ pub const ALL: &[&str] = &[
     "room_position",
     "room_service",
     "sip.subscription",
+    "upload_url",
     "vcard",
     "vcard_avatar",
 ];

@@ -9,7 +9,7 @@ mod columns;
 mod escapes;
 mod keys;
 mod list;
-mod progress;
+pub(crate) mod progress;
 mod table;
 
 use std::collections::HashMap;

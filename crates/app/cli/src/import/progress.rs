@@ -60,16 +60,19 @@ impl ImportProgress {
 }
 
 fn text(done: usize, all: usize, elapsed: Duration) -> String {
-    let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
-    let each = elapsed.checked_div(count(done)).unwrap_or_default();
-    let left = each
-        .saturating_mul(count(all.saturating_sub(done)))
-        .as_secs();
-    let left = match left {
-        0..120 => format!("{left} seconds"),
-        _ => format!("{} minutes", left.div_ceil(60)),
-    };
-    format!("{done} of {all} accounts, about {left} left")
+    format!(
+        "{done} of {all} accounts, {}",
+        time_left(done as u64, all as u64, elapsed)
+    )
+}
+
+/// Estimates the remaining time from the pace so far.
+pub(crate) fn time_left(done: u64, all: u64, elapsed: Duration) -> String {
+    let left = elapsed.as_millis() * u128::from(all.saturating_sub(done));
+    match left.checked_div(done.into()).unwrap_or_default() / 1000 {
+        left @ 0..120 => format!("about {left} seconds left"),
+        left => format!("about {} minutes left", left.div_ceil(60)),
+    }
 }
 
 #[cfg(test)]

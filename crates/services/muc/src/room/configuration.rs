@@ -281,6 +281,7 @@ impl Room {
         });
         let mut record = RoomConfigRecord::of(&self.settings, self.is_locked);
         record.created = self.created;
+        record.occupant_id_salt.clone_from(&self.occupant_id_salt);
         step.put_with(
             RoomConfigRecord::KIND,
             "",

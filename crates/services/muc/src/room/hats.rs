@@ -226,7 +226,7 @@ impl Room {
         }
     }
 
-    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomInputOutcome) {
+    pub(super) fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomInputOutcome) {
         let found_by = hat
             .wearers
             .iter()

@@ -28,6 +28,7 @@ pub(crate) mod erasure;
 pub(crate) mod followers;
 mod hats;
 mod history;
+mod import;
 mod invitation;
 mod iq;
 mod join;
@@ -72,6 +73,7 @@ use affiliations::RoomAffiliations;
 pub use followers::{RoomFollower, SubscriberEvent};
 pub(crate) use history::HistoryMessage;
 use history::{DiscussionHistory, HistoryLimits};
+pub use import::RoomImport;
 pub(crate) use moderation::{is_sent_by, tombstone};
 use occupants::{Occupant, Occupants};
 pub use removal::DeletedAuthor;
@@ -123,6 +125,8 @@ pub struct Room {
     /// The time at which a user created the room by joining it, in unix milliseconds; 0 if unknown.
     /// Distinguishes the room from an earlier one of the same name.
     pub(crate) created: u64,
+    /// Set for a room that came from Prosody, so that its occupant ids stay the same.
+    occupant_id_salt: Option<String>,
     /// The stored removal records that are still to be applied.
     removal_records: Vec<rookery_storage::AccountRecord>,
     rate_limiter: message::MessageRateLimiter,
@@ -170,6 +174,7 @@ impl Room {
             hats: hats::RoomHats::default(),
             is_new: true,
             created: 0,
+            occupant_id_salt: None,
             removal_records: Vec::new(),
             rate_limiter: message::MessageRateLimiter::default(),
             checkpoint: record::RoomDeliveryProgressRecord::default(),
@@ -406,7 +411,10 @@ impl Room {
 
     /// The account's occupant id, which is specific to this room (XEP-0421).
     pub(crate) fn occupant_id(&self, account: &BareJid) -> Box<str> {
-        self.pseudonym(account.as_str())
+        match &self.occupant_id_salt {
+            Some(salt) => import::prosody_occupant_id(account, salt),
+            None => self.pseudonym(account.as_str()),
+        }
     }
 
     /// A keyed hash of an address, specific to this room. It cannot be linked to the address without the secret.

@@ -6,7 +6,7 @@ use prost::Message;
 use rookery_archive::followers::FollowerRecord;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{AccountRecord, SearchTerm, StoreError, removal};
+use rookery_storage::{AccountRecord, AccountRecordWrite, SearchTerm, StoreError, removal};
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
@@ -44,6 +44,16 @@ pub(crate) const LISTS: &[&str] = &[
 /// The kind of the empty records that name the local accounts with messages in the room's archive. They are only
 /// searched, so a room does not load them.
 pub(crate) const AUTHOR_KIND: &str = "correspondent";
+
+/// Builds the record of [`AUTHOR_KIND`] for an account.
+pub(crate) fn author_record(author: &BareJid) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
+        kind: AUTHOR_KIND,
+        name: author.to_string(),
+        value: Vec::new(),
+        terms: vec![removal::account_search_term(author)],
+    }
+}
 
 /// Implements the storage `Record` trait for a protobuf message type.
 macro_rules! record {
@@ -188,6 +198,7 @@ impl Room {
                     room.is_new = false;
                     room.is_locked = record.is_locked;
                     room.created = record.created;
+                    room.occupant_id_salt.clone_from(&record.occupant_id_salt);
                     room.settings = record.into_settings();
                 }
                 AffiliationRecord::KIND => {

@@ -12,7 +12,7 @@ use super::{MucService, RoomAdminError};
 use crate::affiliation::Affiliation;
 use crate::home::RoomStoreWrite;
 use crate::room::RoomFollower;
-use crate::room::record::{AUTHOR_KIND, AffiliationRecord, OccupantRecord};
+use crate::room::record::{AUTHOR_KIND, AffiliationRecord, OccupantRecord, author_record};
 
 /// Maximum number of authors that a loaded room remembers. Forgetting one costs a repeated write.
 const MAX_CACHED_AUTHORS: usize = 10_000;
@@ -115,12 +115,7 @@ impl IndexedAuthors {
         for author in authors {
             if !self.0.contains(author) && hosts.contains(author.domain()) {
                 self.0.insert(author.clone());
-                records.push(AccountRecordWrite::Put {
-                    kind: AUTHOR_KIND,
-                    name: author.to_string(),
-                    value: Vec::new(),
-                    terms: vec![removal::account_search_term(author)],
-                });
+                records.push(author_record(author));
             }
         }
         let is_removal = |it: &AccountRecordWrite| {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::backup::{MessageLogExportPage, MessageLogImportStore, MessageRowBackup};
+use rookery_storage::backup::{
+    MessageLogBackup, MessageLogExportPage, MessageLogImportStore, MessageRowBackup,
+};
 use rookery_storage::message_log::{
     ArchivePageQuery, MessageIdDigest, MessageLog, PAGE_BYTES, StanzaDedupId, StoredMessageId,
 };
@@ -286,14 +288,38 @@ impl MessageLogImportStore for EmbeddedMessageLog {
         rows: Vec<MessageRowBackup>,
         end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
-        let has_foreign_ids = rows.iter().any(|copy| copy.row.foreign_id.is_some());
-        self.append_verbatim(rows.into_iter().map(|copy| entry(account, copy)))
-            .await?;
+        let account = account.clone();
+        self.import_logs(vec![MessageLogBackup { account, rows, end }])
+            .await
+    }
+
+    async fn import_logs(&self, mut logs: Vec<MessageLogBackup>) -> Result<(), StoreError> {
+        let has_foreign_ids = logs
+            .iter()
+            .flat_map(|it| &it.rows)
+            .any(|it| it.row.foreign_id.is_some());
+        let mut entries = Vec::new();
+        for log in &mut logs {
+            entries.extend(log.rows.drain(..).map(|copy| entry(&log.account, copy)));
+        }
+        self.append_verbatim(entries.into_iter()).await?;
         if has_foreign_ids {
             // Foreign ids are found only in the index, so wait until it has them.
-            self.run_on_indexer(Some(account.as_str()), |_| Ok(()))
-                .await?;
+            self.run_on_indexer(None, |_| Ok(())).await?;
         }
+        for log in logs {
+            self.raise_end(&log.account, log.end).await?;
+        }
+        Ok(())
+    }
+}
+
+impl EmbeddedMessageLog {
+    async fn raise_end(
+        &self,
+        account: &BareJid,
+        end: Option<StoredMessageId>,
+    ) -> Result<(), StoreError> {
         let Some(end) = end else {
             return Ok(());
         };

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::BoxFuture;
 use rookery_stanza::BareJid;
 
 use crate::error::StoreError;
@@ -225,7 +225,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
                 archived,
             })
         });
-        try_join_all(sizes).await
+        crate::backup::run_batch(sizes.collect()).await
     }
 
     /// The ids of the oldest and the newest archived message; `None` if the archive is empty.

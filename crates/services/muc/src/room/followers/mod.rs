@@ -177,7 +177,7 @@ impl Room {
         !is_full
     }
 
-    fn write_follower(
+    pub(super) fn write_follower(
         &mut self,
         account: &BareJid,
         record: FollowerRecord,

@@ -26,8 +26,8 @@ pub(crate) struct RoomAccessSettings {
 }
 
 const MEMBERS_ONLY: &str = "muc#roomconfig_membersonly";
-const PROTECTED: &str = "muc#roomconfig_passwordprotectedroom";
-const SECRET: &str = "muc#roomconfig_roomsecret";
+pub(super) const PROTECTED: &str = "muc#roomconfig_passwordprotectedroom";
+pub(super) const SECRET: &str = "muc#roomconfig_roomsecret";
 const OCCUPANTS: &str = "muc#roomconfig_maxusers";
 const INVITES: &str = "muc#roomconfig_allowinvites";
 /// Non-standard configuration field that controls whether users may register as members.

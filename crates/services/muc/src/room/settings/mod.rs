@@ -2,6 +2,7 @@
 
 mod access;
 mod description;
+mod import;
 mod messaging;
 mod record;
 mod visibility;

@@ -61,6 +61,8 @@ pub(crate) struct RoomConfigRecord {
     allows_subscription: bool,
     #[prost(bool, tag = "24")]
     guests_have_voice: bool,
+    #[prost(string, optional, tag = "25")]
+    pub(crate) occupant_id_salt: Option<String>,
 }
 
 record!(RoomConfigRecord, "room");
@@ -83,6 +85,7 @@ impl RoomConfigRecord {
         Self {
             is_locked,
             created: 0,
+            occupant_id_salt: None,
             name: about.name,
             description: about.description,
             language: about.language,

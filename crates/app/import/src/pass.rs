@@ -1,0 +1,384 @@
+//! One pass over a source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rookery_backup::RestoreTarget;
+use rookery_config::RookeryConfig;
+use rookery_files::UploadManager;
+use rookery_import_stream::{ReadError, Report, Sink, Sorted, Sorter};
+use rookery_lifecycle::{DomainSet, ReloadableSettings};
+use rookery_muc::room::SharedRoomConfig;
+use rookery_stanza::ns;
+use rookery_storage::AccountDataStore;
+use rookery_xml::StreamNamespaces;
+use sha2::{Digest as _, Sha256};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use twox_hash::XxHash3_64;
+
+use crate::batching::{Batch, Batcher, weight};
+use crate::entity::EntityReader;
+use crate::intake::Intake;
+use crate::owners::{Digest, OwnerKind, Owners};
+use crate::plan::{self, Action, Origin};
+use crate::writer::{Writer, Written};
+use crate::{ImportError, Journal, Outcome, Phase, Progress, check, survey};
+
+/// An import of one source. Its methods block, and must be called outside the runtime.
+pub struct Import<'a> {
+    /// The configuration of the server that gets the data.
+    pub config: &'a RookeryConfig,
+    /// Reads the source. A pass calls it once or twice.
+    pub read: &'a dyn Fn(&mut dyn Sink) -> Result<(), ReadError>,
+    /// The name of the source's format. Formats with one name hold the same data.
+    pub format: &'a str,
+    /// The time in Unix milliseconds.
+    pub now: u64,
+    /// Gets the progress.
+    pub progress: &'a Progress,
+}
+
+/// Where an import writes.
+#[derive(Clone, Copy)]
+pub struct ImportTarget<'a> {
+    /// The restore path of the store.
+    pub restore: RestoreTarget<'a>,
+    /// The same store, for the records of hosts.
+    pub store: &'a dyn AccountDataStore,
+    /// `None` if the server stores no uploads.
+    pub uploads: Option<&'a UploadManager>,
+    /// The server's secret.
+    pub secret: &'a [u8],
+    /// The state file.
+    pub journal: &'a Journal,
+    /// The runtime of the store.
+    pub runtime: &'a Handle,
+}
+
+/// The operator's answers to what would otherwise stop an import.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ImportOptions {
+    /// Continue although data exceeds a limit or the retention.
+    pub allows_loss: bool,
+    /// Replace the accounts and rooms that are in conflict.
+    pub overwrites: bool,
+    /// `None` deletes missing owners, unless they are most of their domain.
+    pub missing: Option<MissingOwners>,
+}
+
+/// What happens to imported accounts and rooms that the source no longer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingOwners {
+    /// They are deleted.
+    Delete,
+    /// They stay.
+    Keep,
+}
+
+/// What all steps of a pass need.
+pub(crate) struct Context<'a> {
+    pub(crate) config: &'a RookeryConfig,
+    pub(crate) now: u64,
+    pub(crate) progress: &'a Progress,
+    pub(crate) rooms: Arc<SharedRoomConfig>,
+    pub(crate) namespaces: StreamNamespaces,
+    seed: u64,
+}
+
+fn derive(secret: &[u8], purpose: &str) -> u64 {
+    let hash = Sha256::new()
+        .chain_update(purpose)
+        .chain_update(secret)
+        .finalize();
+    u64::from_le_bytes(hash.first_chunk().copied().unwrap_or_default())
+}
+
+impl Context<'_> {
+    /// A hash that depends on the server's secret, so that the state file alone does not confirm a guessed password.
+    pub(crate) fn hash(&self, position: u64, bytes: &[u8]) -> u64 {
+        let parts = [XxHash3_64::oneshot(bytes), position].map(u64::to_le_bytes);
+        XxHash3_64::oneshot_with_seed(self.seed, parts.as_flattened())
+    }
+}
+
+impl<'a> Import<'a> {
+    /// Reads and checks the whole source.
+    pub fn dry_run(&self, report: &mut Report) -> Result<(), ImportError> {
+        let (context, mut owners) = (self.context(&[]), Owners::new(self.config, self.now));
+        let (records, messages) = self.read_all(&context, &mut owners, report)?;
+        let mut entities = EntityReader {
+            context: &context,
+            records: records.read()?,
+            hashes: BTreeMap::new(),
+        };
+        check::records(
+            &mut entities,
+            Some(messages.finish()?.read()?),
+            &mut owners,
+            report,
+        )?;
+        check::archives(&owners, report);
+        Ok(())
+    }
+
+    /// Makes the store equal to the source.
+    pub fn run(
+        &self,
+        target: ImportTarget<'_>,
+        options: ImportOptions,
+        outcome: &mut Outcome,
+    ) -> Result<(), ImportError> {
+        let (context, mut owners) = (self.context(target.secret), self.earlier_owners(target)?);
+        let (records, mut messages) = self.read_all(&context, &mut owners, &mut outcome.report)?;
+        let mut entities = EntityReader {
+            context: &context,
+            records: records.read()?,
+            hashes: BTreeMap::new(),
+        };
+        check::records(&mut entities, None, &mut owners, &mut outcome.report)?;
+        target
+            .runtime
+            .block_on(survey::read(target, &mut owners, |it| {
+                it.kind.is_some() || it.state.is_some()
+            }))?;
+        forget_if_emptied(target.journal, &mut owners)?;
+        let origin = Origin::find(&owners, (derive(&[], self.format) >> 48) as u16);
+        plan::decide(&mut owners, origin, options, outcome)?;
+        self.read_rewritten(&context, &mut owners, &mut messages, &mut outcome.report)?;
+        check::archives(&owners, &mut outcome.report);
+        if !outcome.report.limits.is_empty() && !options.allows_loss {
+            let settings: Vec<_> = outcome.report.limits.keys().copied().collect();
+            return Err(ImportError::Refused(format!(
+                "nothing was imported: raise {}, or add --allow-loss",
+                settings.join(", ")
+            )));
+        }
+        entities.records = records.read()?;
+        let written = write(
+            target,
+            &owners,
+            origin,
+            entities,
+            &messages.finish()?,
+            outcome,
+        )?;
+        conclude(target, &mut owners, written, outcome)
+    }
+
+    fn context(&self, secret: &[u8]) -> Context<'a> {
+        let rooms = SharedRoomConfig {
+            config: ReloadableSettings::new(self.config.muc.clone()),
+            secret: secret.to_vec(),
+            searchable: DomainSet::default(),
+        };
+        Context {
+            config: self.config,
+            now: self.now,
+            progress: self.progress,
+            rooms: Arc::new(rooms),
+            namespaces: StreamNamespaces::with_default(ns::CLIENT),
+            seed: derive(secret, "import digests"),
+        }
+    }
+
+    fn earlier_owners(&self, target: ImportTarget<'_>) -> Result<Owners<'a>, ImportError> {
+        let (mut owners, store) = (
+            Owners::new(self.config, self.now),
+            derive(target.secret, "import store"),
+        );
+        let is_ours = target.journal.read(store, |name, state| {
+            if let Some((_, owner)) = owners.entry(name) {
+                let stored = state
+                    .as_ref()
+                    .filter(|it| it.is_finished && it.archive.count > 0);
+                owner.archive.first_new = stored.map_or(0, |it| it.last_order.saturating_add(1));
+                owner.state = state.map(Box::new);
+            }
+        })?;
+        if !is_ours {
+            target.journal.reset(store)?;
+        }
+        Ok(owners)
+    }
+
+    fn read_all(
+        &self,
+        context: &Context<'a>,
+        owners: &mut Owners<'a>,
+        report: &mut Report,
+    ) -> Result<(Sorted, Sorter), ImportError> {
+        let (mut records, mut messages) = (Sorter::default(), Sorter::default());
+        (self.read)(&mut Intake {
+            context,
+            owners,
+            report,
+            messages: &mut messages,
+            records: Some(&mut records),
+        })?;
+        owners.classify();
+        if owners.list.iter().all(|it| it.kind.is_none()) {
+            return Err(ImportError::Refused(
+                "the source has no accounts, rooms or pubsub nodes".to_owned(),
+            ));
+        }
+        Ok((records.finish()?, messages))
+    }
+
+    /// Reads the old messages of the logs that are written again. The first reading has only summed them.
+    fn read_rewritten(
+        &self,
+        context: &Context<'a>,
+        owners: &mut Owners<'a>,
+        messages: &mut Sorter,
+        report: &mut Report,
+    ) -> Result<(), ImportError> {
+        let mut is_needed = false;
+        for owner in owners.list.iter_mut().filter(|it| it.action.rewrites_log()) {
+            is_needed |= std::mem::take(&mut owner.archive.old) != Digest::default();
+        }
+        let damaged =
+            |owners: &Owners<'_>| owners.list.iter().map(|it| it.archive.damaged).sum::<u64>();
+        let (reported, mut again) = (damaged(owners), Report::default());
+        if is_needed {
+            (self.read)(&mut Intake {
+                context,
+                owners,
+                report: &mut again,
+                messages,
+                records: None,
+            })?;
+        }
+        if again.is_incomplete && !report.is_incomplete {
+            return Err(ImportError::Failed(
+                "the source has changed while it was read; run the command again".to_owned(),
+            ));
+        }
+        let kept = owners
+            .list
+            .iter()
+            .filter(|it| matches!(it.action, Action::Unchanged | Action::Update { .. }));
+        let earlier = kept
+            .filter_map(|it| Some(it.state.as_ref()?.left_out.damaged))
+            .sum::<u64>()
+            + damaged(owners)
+            - reported;
+        if earlier > 0 {
+            report.damaged += earlier;
+            report.warn(format!(
+                "{earlier} messages of an earlier pass are damaged; --dry-run names them"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Starts again if the store was emptied, as after a rehearsal.
+fn forget_if_emptied(journal: &Journal, owners: &mut Owners<'_>) -> Result<(), ImportError> {
+    if owners
+        .list
+        .iter()
+        .any(|it| it.state.is_some() && it.exists && it.jid.local().is_some())
+    {
+        return Ok(());
+    }
+    journal.append(owners.list.iter_mut().filter_map(|owner| {
+        let state = owner.state.as_deref_mut()?;
+        state.is_finished = false;
+        Some((owner.jid.as_str(), Some(&*state)))
+    }))
+}
+
+fn write(
+    target: ImportTarget<'_>,
+    owners: &Owners<'_>,
+    origin: Origin,
+    entities: EntityReader<'_>,
+    messages: &Sorted,
+    outcome: &mut Outcome,
+) -> Result<Written, ImportError> {
+    let (context, changed) = (
+        entities.context,
+        owners.list.iter().filter(|it| it.action.is_change()),
+    );
+    context.progress.set(
+        Phase::Writing,
+        0,
+        changed.map(|it| weight(it) + it.archive.new.count).sum(),
+    );
+    let (output, batches) = mpsc::channel(1);
+    let stored_offline = target.runtime.block_on(survey::offline(target, owners))?;
+    let batcher = Batcher {
+        owners,
+        origin,
+        entities,
+        messages: messages.read()?,
+        stored_offline,
+        batch: Batch::default(),
+        output,
+    };
+    std::thread::scope(|scope| {
+        let converter = scope.spawn(|| batcher.run(&mut outcome.report));
+        let written = target
+            .runtime
+            .block_on(Writer::new(context, target).run(batches));
+        let converted = converter
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        written.and_then(|written| converted.map(|()| written))
+    })
+}
+
+/// Counts the changes, and reads the changed owners back from the store.
+fn conclude(
+    target: ImportTarget<'_>,
+    owners: &mut Owners<'_>,
+    written: Written,
+    outcome: &mut Outcome,
+) -> Result<(), ImportError> {
+    outcome.changes.messages = written.messages;
+    outcome.report.absorb_damage(written.report);
+    for owner in owners
+        .list
+        .iter()
+        .filter(|it| it.kind != Some(OwnerKind::Host))
+    {
+        match owner.action {
+            Action::Write if !owner.exists => outcome.changes.created += 1,
+            Action::Write | Action::Update { .. } => outcome.changes.updated += 1,
+            Action::Delete => outcome.changes.deleted += 1,
+            Action::Unchanged => outcome.changes.unchanged += 1,
+            Action::None | Action::Conflict(_) => {}
+        }
+    }
+    let mut expected = Vec::new();
+    for (jid, state) in written.states {
+        let Some((index, owner)) = owners.entry(jid.as_str()) else {
+            continue;
+        };
+        let earlier = owner.state.take().filter(|_| !owner.action.rewrites_log());
+        // Retention may have removed messages of the earlier pass.
+        let removed = earlier.map_or(0, |it| it.archived().saturating_sub(owner.stored.archived));
+        if owner.has_log() {
+            expected.push((index, state.archived().saturating_sub(removed)));
+        }
+        owner.state = Some(state);
+    }
+    target
+        .runtime
+        .block_on(survey::read(target, owners, |it| it.action.is_change()))?;
+    for (index, archived) in expected {
+        let owner = usize::try_from(index)
+            .ok()
+            .and_then(|it| owners.list.get(it));
+        if let Some(owner) = owner.filter(|it| !it.exists || it.stored.archived < archived) {
+            outcome.different += 1;
+            outcome.report.warn(format!(
+                "{} is missing from the store, or has fewer than {archived} messages",
+                owner.jid
+            ));
+        }
+    }
+    survey::compare(owners, outcome);
+    Ok(())
+}
