@@ -28,7 +28,7 @@ test-all: ## run `make test` and every tier below; some need root
 test-cluster: ## test clusters and their faults on PostgreSQL and Redis, as root
 	.ci/tier cluster $(ARGS)
 
-test-interop: ## test with third-party clients, bots, gateways, XMPP servers, SIP software and directories
+test-interop: ## test with third-party clients, bots, gateways, XMPP servers, SIP software, directories and imports
 	.ci/tier interop $(ARGS)
 
 test-libraries: ## log in and send a message with the XMPP libraries of Debian 12
