@@ -205,6 +205,8 @@ impl Test<'_> {
         };
         let is_literal = |text: &&str| !text.contains(['*', '?', '[']);
         match (self.kind, name) {
+            // Debian's package writes an empty name if it is given no administrator.
+            ("user", "") => Some(false),
             ("user" | "user_regexp" | "user_glob", _) if !is_at_domain => Some(false),
             ("user_regexp" | "server_regexp", "" | ".*") | ("user_glob" | "server_glob", "*") => {
                 Some(true)

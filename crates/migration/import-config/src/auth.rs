@@ -258,11 +258,7 @@ fn administrators(host: &Host<'_>, out: &mut Output) {
     );
     let suffix = format!("@{}", host.name);
     let mut is_translated = rule.coverage(Group::Host(&host.name)) == Coverage::Nobody;
-    // Debian's package writes an empty name if it is given no administrator.
-    for user in rule
-        .values("user")
-        .filter(|it| !it.is_empty() && !it.starts_with('@'))
-    {
+    for user in rule.values("user") {
         let jid = if user.contains('@') {
             user.to_owned()
         } else {
