@@ -114,6 +114,7 @@ impl AccountDependencies<'_> {
                     served.auth.clone(),
                     served.notifier.clone(),
                 )
+                .with_withheld_scram(served.withheld_scram.clone())
                 .with_hooks(self.hooks.clone())
                 .with_administrators(self.administrators.clone())
                 .with_lists(self.account_lists());

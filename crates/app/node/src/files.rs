@@ -13,12 +13,8 @@ use crate::error::NodeError;
 use crate::{components, service_names};
 use rookery_config::RookeryConfig;
 
-/// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
 fn uploads_accepted(config: &RookeryConfig) -> bool {
-    let uploads = &config.uploads;
-    let is_alone = config.cluster.listen.is_none();
-    let has_place = uploads.directory.is_some() || !uploads.bucket.name.is_empty();
-    uploads.enabled && (is_alone || has_place)
+    config.uploads.has_store(config.cluster.listen.is_some())
 }
 
 /// Opens the upload store; `None` if uploads are not accepted.

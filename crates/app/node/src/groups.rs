@@ -1,4 +1,4 @@
-//! Keeps this node's copy of the shared groups in line with the store.
+//! Keeps this node's copy of the shared groups, and of the withheld SCRAM hashes, in line with the store.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -144,7 +144,9 @@ impl GroupLoader {
 
     async fn read(&self, host: &str, loaded: &mut LoadedGroups) -> Result<(), StoreError> {
         let start = Instant::now();
-        let groups = self.accounts.host_records(host).groups().await;
+        let records = self.accounts.host_records(host);
+        records.reload_withheld_scram().await?;
+        let groups = records.groups().await;
         let groups = groups.inspect_err(|error| tracing::warn!(host, %error, "cannot read a host's shared groups; keeping the current ones"))?;
         let content = (!groups.is_empty()).then(|| self.hasher.hash_one(&groups));
         loaded.has_everyone = groups.values().any(|it| it.options.has_everyone);

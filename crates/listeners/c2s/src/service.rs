@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_auth::{Authenticator, ChannelBinding, TlsAuthCapabilities};
+use rookery_auth::{Authenticator, ChannelBinding, ScramHashes, TlsAuthCapabilities};
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::ns;
@@ -41,6 +41,8 @@ struct StreamFeatureCache {
 /// The serialised stream features of one host.
 #[derive(Debug, Default)]
 struct HostStreamFeatures {
+    /// The hashes that the offers leave out.
+    withheld_scram: ScramHashes,
     before_auth_plaintext: Bytes,
     before_auth_tls: Bytes,
     binding: Bytes,
@@ -80,7 +82,9 @@ impl C2sStreamFeatureProvider {
             cache.hosts.clone_from(&hosts);
             cache.by_host.clear();
         }
-        if let Some(features) = cache.by_host.get(host) {
+        if let Some(features) = cache.by_host.get(host)
+            && features.withheld_scram == self.authenticator.withheld_scram(host)
+        {
             return Some(Arc::clone(features));
         }
         let features = Arc::new(self.announced(hosts.get(host)?));
@@ -99,6 +103,7 @@ impl C2sStreamFeatureProvider {
         // Bind 2 clients are not offered `<session/>` (RFC 3921 §3), which only follows classic resource binding.
         let mut bound = binding.clone();
         bound.retain(|feature| feature.namespace() != ns::SESSION);
+        let withheld_scram = self.authenticator.withheld_scram(host.name());
         let offers = channel_binding_subsets().map(|channel_bindings| {
             let names = channel_bindings.iter().map(|one| one.name()).collect();
             let protection = TlsAuthCapabilities {
@@ -109,6 +114,7 @@ impl C2sStreamFeatureProvider {
             (names, Arc::new(offer))
         });
         HostStreamFeatures {
+            withheld_scram,
             before_auth_plaintext: before_login(false),
             before_auth_tls: before_login(true),
             binding: write_features(&binding),

@@ -7,6 +7,8 @@ use rookery_storage::ScramHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The most PBKDF2 iterations that clients can handle.
+pub(crate) const MAX_ITERATIONS: u32 = 10_000_000;
 /// One day, in seconds.
 const DAY: u64 = 86_400;
 /// Ten years, in seconds: the upper limit of the duration settings.
@@ -170,7 +172,7 @@ impl Default for ClientRecordsConfig {
 impl AuthConfig {
     /// Checks the ranges of the settings.
     pub fn validate(&self) -> Result<(), AuthConfigError> {
-        if !(4096..=10_000_000).contains(&self.iterations) {
+        if !(4096..=MAX_ITERATIONS).contains(&self.iterations) {
             return Err(AuthConfigError::Iterations);
         }
         let at_least_one = [

@@ -38,7 +38,7 @@ impl FakeScramKeyGenerator {
         };
         // Join the parts with NUL, which neither the hash label nor the host contains. Different
         // user names thus never give the same HMAC input.
-        let text = [label, host, claim.name()].join("\0");
+        let text = [label, host, &claim.name()].join("\0");
         let mut salt = hash::hmac(ScramHash::Sha256, self.secret.as_slice(), text.as_bytes());
         salt.truncate(SALT_BYTES);
         let nothing = vec![0; hash::length(hash)];

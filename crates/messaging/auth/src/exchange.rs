@@ -207,6 +207,15 @@ impl SaslExchange {
         outcome.unwrap_or_else(SaslStepOutcome::Failure)
     }
 
+    /// Replaces the identity whose keys or tokens are being looked up.
+    pub(crate) fn replace_claim(&mut self, new: ClaimedIdentity) {
+        if let SaslExchangeState::AwaitingKeys(claim, _)
+        | SaslExchangeState::AwaitingTokens(claim, _) = &mut self.state
+        {
+            *claim = new;
+        }
+    }
+
     /// Continues the exchange with the keys that [`SaslStepOutcome::FindKeys`] requested.
     pub fn on_keys_found(
         &mut self,

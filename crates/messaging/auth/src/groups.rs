@@ -11,6 +11,7 @@ use rookery_storage::removal::account_search_term;
 use rookery_storage::{AccountRecordWrite, SearchTerm, StoreError};
 
 use crate::host_records::{put, removal};
+use crate::revocation::no_randomness;
 use crate::{AccountError, AccountManager, HostLimit, HostRecords};
 
 /// Maximum members of a group, and shared contacts of an account.
@@ -25,6 +26,8 @@ pub const MAX_NAME_BYTES: usize = 200;
 /// Bounds a node's index of a host's groups. Each group that sees another takes the members of both, and [`LINK_WEIGHT`].
 const MAX_INDEX_ENTRIES: usize = 20_000_000;
 const LINK_WEIGHT: usize = 50;
+/// The limits of [`sizes`].
+const MAX_SIZES: [usize; 4] = [MAX_GROUPS, MAX_MEMBERS, MAX_MEMBERSHIPS, MAX_INDEX_ENTRIES];
 
 const GROUP: &str = "host.group";
 /// A record's name is the group's name, a newline, and the localpart.
@@ -82,7 +85,7 @@ pub fn is_valid_name(name: &str) -> bool {
 }
 
 impl AccountManager {
-    /// The served hosts that have had groups, each with a value that changes with them.
+    /// The served hosts that have had groups or an import, each with a value that changes with them.
     pub async fn group_revisions(&self) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
         let found = self
             .store
@@ -120,7 +123,7 @@ impl AccountManager {
             .map(|it| removal(MEMBER, &member_record(it, account)))
             .collect();
         self.host_records(account.domain())
-            .write_groups(writes)
+            .write_with_revision(writes)
             .await?;
         Ok(!groups.is_empty())
     }
@@ -189,9 +192,7 @@ impl HostRecords<'_> {
         let (before, orphans) = self.read_groups().await.map_err(AccountError::from)?;
         let mut after = before.clone();
         edit(&mut after)?;
-        let limits = [MAX_GROUPS, MAX_MEMBERS, MAX_MEMBERSHIPS, MAX_INDEX_ENTRIES]
-            .into_iter()
-            .zip(sizes(&before));
+        let limits = MAX_SIZES.into_iter().zip(sizes(&before));
         if limits
             .zip(sizes(&after))
             .any(|((max, before), after)| after > max.max(before))
@@ -202,25 +203,48 @@ impl HostRecords<'_> {
         for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             add_writes(name, before.get(name), after.get(name), &mut writes);
         }
-        self.write_groups(writes).await?;
+        self.write_with_revision(writes).await?;
         Ok(before != after)
     }
 
-    async fn write_groups(&self, writes: Vec<AccountRecordWrite>) -> Result<(), AccountError> {
+    pub(crate) async fn write_with_revision(
+        &self,
+        writes: Vec<AccountRecordWrite>,
+    ) -> Result<(), AccountError> {
         for some in writes.chunks(WRITES_PER_UPDATE) {
-            let revision = AccountRecordWrite::Put {
-                kind: GROUP,
-                name: REVISION.to_owned(),
-                value: getrandom::u64()
-                    .map_err(AccountError::Randomness)?
-                    .to_be_bytes()
-                    .to_vec(),
-                terms: vec![revision_term()],
-            };
+            let revision = new_revision()?;
             self.write([some, &[revision]].concat(), u64::MAX).await?;
         }
         Ok(())
     }
+}
+
+/// The write that makes all nodes read a host's groups and withheld SCRAM hashes at their next poll.
+pub fn new_revision() -> Result<AccountRecordWrite, StoreError> {
+    let random = getrandom::u64().map_err(no_randomness)?;
+    Ok(AccountRecordWrite::Put {
+        kind: GROUP,
+        name: REVISION.to_owned(),
+        value: random.to_be_bytes().to_vec(),
+        terms: vec![revision_term()],
+    })
+}
+
+/// The records of these groups and their members.
+pub fn records(groups: &Groups) -> Vec<AccountRecordWrite> {
+    let mut writes = Vec::new();
+    for (name, group) in groups {
+        add_writes(name, None, Some(group), &mut writes);
+    }
+    writes
+}
+
+/// Whether one host may have these groups.
+pub fn are_within_limits(groups: &Groups) -> bool {
+    sizes(groups)
+        .into_iter()
+        .zip(MAX_SIZES)
+        .all(|(size, max)| size <= max)
 }
 
 /// The number of groups, the members of the largest one and of all, and the size of the index.

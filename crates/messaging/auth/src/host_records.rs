@@ -16,7 +16,7 @@ use crate::status::StatusChange;
 
 /// The kind of the records of reserved names. A record is named after the localpart.
 pub(crate) const RESERVED_NAME: &str = "host.reserved_name";
-const MESSAGE: &str = "host.message";
+pub(crate) const MESSAGE: &str = "host.message";
 /// No name is reserved once the host's records have this size, which is about 700,000 names.
 const MAX_BYTES: u64 = 16 << 20;
 
@@ -226,8 +226,13 @@ impl HostRecords<'_> {
     }
 }
 
+impl HostMessage {
+    /// Maximum size of the stanza. Every node keeps the messages of all hosts with logins in memory.
+    pub const MAX_BYTES: usize = 8192;
+}
+
 impl HostMessageKind {
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Motd => "motd",
             Self::Welcome => "welcome",

@@ -46,12 +46,15 @@ impl ClaimedIdentity {
 
     /// The user name from which the fake SCRAM salt of an unknown account is derived.
     ///
-    /// It is the normalised localpart, so that all spellings get the same salt. An invalid name is used as received.
-    pub(crate) fn name(&self) -> &str {
+    /// All spellings that can reach one account get the same salt. An invalid name is used as received.
+    pub(crate) fn name(&self) -> String {
         self.account
+            .clone()
+            .map(folded)
             .as_ref()
             .and_then(BareJid::local)
             .unwrap_or(&self.name)
+            .to_owned()
     }
 
     /// Checks that the authorization identity is absent or the client's own. An empty one counts as absent
@@ -59,10 +62,20 @@ impl ClaimedIdentity {
     pub(crate) fn authorize(&self, authzid: Option<&str>) -> Result<(), SaslCondition> {
         match authzid {
             None | Some("") => Ok(()),
-            Some(authzid) if self.account == Some(authorization_identity(authzid)?) => Ok(()),
+            Some(authzid)
+                if self.account.clone().map(folded)
+                    == Some(folded(authorization_identity(authzid)?)) =>
+            {
+                Ok(())
+            }
             Some(_) => Err(SaslCondition::InvalidAuthzid),
         }
     }
+}
+
+/// The spelling by RFC 6122, which `straße` and `strasse` share.
+pub(crate) fn folded(account: BareJid) -> BareJid {
+    account.nodeprep_form().unwrap_or(account)
 }
 
 /// Reads an authorization identity, which is a bare JID with a localpart (RFC 6120 §6.3.8).

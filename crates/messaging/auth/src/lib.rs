@@ -30,6 +30,7 @@ mod hashed_token;
 mod hashing;
 mod host_records;
 mod identity;
+pub mod imported;
 mod links;
 mod login;
 mod mechanism;
@@ -49,6 +50,7 @@ mod stored_keys;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod withheld_scram;
 
 pub use account_error::{AccountError, HostLimit};
 pub use accounts::{
@@ -80,3 +82,4 @@ pub use rookery_storage::access::AccountBan;
 pub use saslprep::{SaslprepError, SaslprepMode, saslprep};
 pub use status::AccountStatus;
 pub use stored_keys::InvalidScramKeys;
+pub use withheld_scram::{ScramHashes, WithheldScram};

@@ -243,6 +243,10 @@ impl SaslLogin {
         self.0.exchange = exchange;
     }
 
+    pub(crate) fn exchange_mut(&mut self) -> Option<&mut SaslExchange> {
+        self.0.exchange.as_mut()
+    }
+
     /// Runs `step` on the SASL exchange in progress. If there is none, fails with `malformed-request`
     /// (RFC 6120 §6.4.3).
     pub(crate) fn with_exchange(

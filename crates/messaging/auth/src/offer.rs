@@ -9,6 +9,7 @@ use crate::config::HostAuthConfig;
 use crate::mechanism::{SaslMechanism, TokenChannelBinding};
 use crate::scram::hash;
 use crate::upgrade;
+use crate::withheld_scram::ScramHashes;
 
 /// The details of a TLS session that authentication needs.
 #[derive(Clone, Debug, Default)]
@@ -148,6 +149,18 @@ impl SaslOffer {
         }
     }
 
+    /// Removes the SCRAM mechanisms of these hashes, unless no mechanism for passwords would be left.
+    pub(crate) fn withhold(&mut self, hashes: ScramHashes) {
+        let stays = |it: &SaslMechanism| it.scram_hash().is_none_or(|it| !hashes.contains(it));
+        if self
+            .mechanisms
+            .iter()
+            .any(|it| it.proves_password() && stays(it))
+        {
+            self.mechanisms.retain(stays);
+        }
+    }
+
     /// Adds OAUTHBEARER, if the stream is encrypted (RFC 7628 §3).
     pub(crate) fn add_oauth(&mut self) {
         if self.encrypted {
@@ -246,6 +259,25 @@ mod tests {
             ["SCRAM-SHA-512", "SCRAM-SHA-256", "SCRAM-SHA-1"]
         );
         assert_eq!(offer.channel_bindings(), []);
+    }
+
+    #[test]
+    fn withheld_hashes_are_not_offered_unless_nothing_else_takes_a_password() {
+        let without = |hashes: &[ScramHash], tls| {
+            let mut offer = SaslOffer::new("localhost", &HostAuthConfig::default(), tls);
+            offer.withhold(hashes.iter().copied().collect());
+            names(&offer)
+        };
+        let (all, tls) = (
+            [ScramHash::Sha1, ScramHash::Sha512, ScramHash::Sha256],
+            tls(),
+        );
+        assert_eq!(
+            without(&all[..2], Some(&tls)),
+            ["SCRAM-SHA-256-PLUS", "SCRAM-SHA-256", "PLAIN"]
+        );
+        assert_eq!(without(&all, Some(&tls)), ["PLAIN"]);
+        assert_eq!(without(&all, None), without(&[], None));
     }
 
     #[test]

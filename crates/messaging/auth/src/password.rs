@@ -13,6 +13,9 @@ const MAX_PASSWORD: usize = 1024;
 /// Length of a password salt, in bytes (XEP-0438 §"Storage").
 pub(crate) const SALT_BYTES: usize = 16;
 
+/// A SCRAM key that no password yields.
+pub(crate) const UNUSABLE_KEY: [u8; 20] = [0; 20];
+
 /// Random password salts, one for each SCRAM hash (XEP-0438 §"Storage").
 #[derive(Clone, Copy)]
 pub struct ScramSalts {
@@ -71,6 +74,17 @@ pub fn derive(
     })
 }
 
+/// The keys of an account that has no password.
+pub(crate) fn unusable_keys(iterations: u32, salts: &ScramSalts) -> ScramCredentials {
+    let keys = ScramKeys {
+        salt: salts.sha1.to_vec(),
+        iterations,
+        stored_key: UNUSABLE_KEY.to_vec(),
+        server_key: UNUSABLE_KEY.to_vec(),
+    };
+    ScramCredentials::default().with_keys(ScramHash::Sha1, keys)
+}
+
 /// Checks a SASLprep-normalised password against stored SCRAM keys. Blocks for about a millisecond, so do not call it
 /// on a worker thread.
 pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
@@ -95,7 +109,12 @@ pub(crate) fn prepare(
 }
 
 /// Derives SCRAM's `StoredKey` and `ServerKey` from a SASLprep-normalised password (RFC 5802 §3).
-fn scram_keys(hash: ScramHash, password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
+pub(crate) fn scram_keys(
+    hash: ScramHash,
+    password: &str,
+    salt: &[u8],
+    iterations: u32,
+) -> ScramKeys {
     let salted = hash::hi(hash, password.as_bytes(), salt, iterations);
     keys_from_salted_password(hash, &salted, salt, iterations)
 }

@@ -36,7 +36,7 @@ pub struct PasswordChanger {
 impl AccountManager {
     /// Replaces an account's password, and revokes all its grants.
     pub async fn set_password(&self, jid: &str, password: String) -> Result<(), AccountError> {
-        let account = self.parse_account_jid(jid)?;
+        let account = self.parse_existing_jid(jid)?;
         let is_set = self.reset_password(&account, None, password).await?;
         is_set.then_some(()).ok_or(AccountError::NoSuchAccount)
     }
@@ -242,8 +242,11 @@ pub(crate) async fn revoke_client(
         .map(drop)
 }
 
+pub(crate) fn no_randomness(error: getrandom::Error) -> StoreError {
+    StoreError::Unavailable(format!("no random bytes: {error}"))
+}
+
 pub(crate) fn new_revocation(at: u64) -> Result<Revocation, StoreError> {
-    let unavailable = |error| StoreError::Unavailable(format!("no random bytes: {error}"));
-    let version = getrandom::u64().map_err(unavailable)?;
+    let version = getrandom::u64().map_err(no_randomness)?;
     Ok(Revocation { version, at })
 }

@@ -9,7 +9,7 @@ use crate::authenticator::{Authenticator, LoginFailure, refuse_if_banned};
 use crate::clients::tokens::FastTokenRejection;
 use crate::clients::{FastLoginError, LoginWithoutFastToken};
 use crate::exchange::{SaslStepOutcome, SaslSuccess};
-use crate::identity::ClaimedIdentity;
+use crate::identity::{ClaimedIdentity, folded};
 use crate::login::{ClaimedAccount, PendingScramUpgrades, SaslLogin};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::LoginResult;
@@ -21,9 +21,14 @@ impl Authenticator {
     pub(crate) async fn log_in_with_token(
         &self,
         login: &mut SaslLogin,
-        claim: &ClaimedIdentity,
+        mut claim: ClaimedIdentity,
     ) -> Result<SaslStepOutcome, LoginFailure> {
-        let outcome = self.inner.lookups.run(self.find_tokens(login, claim)).await;
+        self.resolve_claim(login, &mut claim).await?;
+        let outcome = self
+            .inner
+            .lookups
+            .run(self.find_tokens(login, &claim))
+            .await;
         let outcome = outcome.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))??;
         // Last, so that a slow directory holds no lock that the logins of other hosts need.
         if let Some(account) = claim.account().filter(|it| login.offer().is_external(it)) {
@@ -200,7 +205,9 @@ fn check_from(login: &SaslLogin, account: &BareJid) -> Result<(), LoginFailure> 
         .sasl2_options()
         .and_then(|wishes| wishes.from.as_ref());
     let is_another = |from: &BareJid| {
-        from != account && (from.local().is_some() || from.domain() != account.domain())
+        from != account
+            && folded(from.clone()) != folded(account.clone())
+            && (from.local().is_some() || from.domain() != account.domain())
     };
     if from.is_some_and(is_another) {
         return Err(SaslCondition::InvalidAuthzid.into());

@@ -13,6 +13,7 @@ use crate::directory::DirectoryLink;
 use crate::host_records::{HostMessageKind, put, removal};
 
 const CREATED: &str = "created";
+const IMPORTED: &str = "imported";
 const LAST_LOGIN: &str = "last_login";
 const LOGGED_OUT: &str = "logged_out";
 const LAST_USE: &str = "last_use";
@@ -28,6 +29,8 @@ const LAST_LOGIN_PRECISION_MILLIS: u64 = 60 * 60 * 1000;
 pub struct AccountStatus {
     /// `None` if the account was imported, or is older than this record.
     pub created: Option<u64>,
+    /// Whether `rookery import` brought the account from another server.
+    pub is_imported: bool,
     /// The last login, accurate to an hour.
     pub last_login: Option<u64>,
     /// When the account last had a long-lived connection, or sent through the API.
@@ -52,6 +55,7 @@ pub struct AccountStatus {
 #[derive(Debug)]
 pub(crate) enum StatusChange {
     Created(u64),
+    Imported(u64),
     LoggedIn(u64),
     LoggedOut(u64),
     Used(u64),
@@ -86,6 +90,7 @@ impl AccountStatus {
             let time = || TimeRecord::from_record(&record.value).map(|it| Some(it.at));
             match record.name.as_str() {
                 CREATED => status.created = time()?,
+                IMPORTED => status.is_imported = true,
                 LAST_LOGIN => status.last_login = time()?,
                 LAST_USE => status.last_use = time()?,
                 PASSWORD_LOCK => status.password_lock = time()?.filter(|it| now < *it),
@@ -126,6 +131,7 @@ impl StatusChange {
     pub(crate) fn into_write(self) -> AccountRecordWrite {
         let (name, at) = match self {
             Self::Created(at) => (CREATED, at),
+            Self::Imported(at) => (IMPORTED, at),
             Self::LoggedIn(at) => (LAST_LOGIN, at),
             Self::LoggedOut(at) => (LOGGED_OUT, at),
             Self::Used(at) => (LAST_USE, at),

@@ -14,6 +14,8 @@ mod directories;
 mod files;
 mod followers;
 mod groups;
+mod import_logins;
+mod import_passes;
 mod metrics;
 mod operators;
 mod recovery;

@@ -29,6 +29,9 @@ pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 /// The end of the random id of a file whose slot has a grant. The slots of release 0.1.0 have none, and are signed alike.
 const GRANT_MARK: [u8; 4] = [0x67, 0x72, 0x61, 0x01];
 
+/// The end of the id of a file that came from another server.
+const IMPORT_MARK: [u8; 4] = [0x69, 0x6d, 0x70, 0x01];
+
 /// The cluster-wide key that signs upload URLs and hides which account uploaded a file.
 #[derive(Clone)]
 pub(crate) struct UploadUrlSecret(Arc<[u8]>);
@@ -120,6 +123,23 @@ impl FileLocation {
             random,
             expires: expires.min(NEVER_EXPIRES),
         })
+    }
+
+    /// The location of an imported file, whose id comes from its old URL.
+    pub(crate) fn imported(owner: FileOwnerId, id: [u8; 12], expires: u64) -> Self {
+        let mut random = [0; 16];
+        let (start, mark) = random.split_at_mut(id.len());
+        start.copy_from_slice(&id);
+        mark.copy_from_slice(&IMPORT_MARK);
+        Self {
+            owner,
+            random,
+            expires: expires.min(NEVER_EXPIRES),
+        }
+    }
+
+    pub(crate) fn is_imported(&self) -> bool {
+        self.random.ends_with(&IMPORT_MARK)
     }
 
     pub(crate) fn needs_grant(&self) -> bool {

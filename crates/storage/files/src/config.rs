@@ -79,6 +79,11 @@ impl Default for UploadsConfig {
 }
 
 impl UploadsConfig {
+    /// Whether files are stored. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
+    pub fn has_store(&self, is_cluster: bool) -> bool {
+        self.enabled && (!is_cluster || self.directory.is_some() || !self.bucket.name.is_empty())
+    }
+
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors

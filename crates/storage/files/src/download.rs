@@ -15,7 +15,7 @@ use tokio_util::io::ReaderStream;
 use crate::file_store::{OpenedFile, store_error, with_timeout};
 
 /// Size of one read from a file on disk.
-const READ_BYTES: usize = 256 << 10;
+pub(crate) const READ_BYTES: usize = 256 << 10;
 
 type DownloadBody = BoxStream<'static, Result<Bytes, Error>>;
 

@@ -252,7 +252,10 @@ impl FileStore {
             }
             usage.bytes += file.size;
             let sent = u64::try_from(file.last_modified.timestamp()).unwrap_or_default();
-            if sent > day {
+            // An imported file has the time of the import.
+            if sent > day
+                && !FileLocation::from_file_name(owner, name).is_some_and(|it| it.is_imported())
+            {
                 usage.bytes_last_day += file.size;
                 usage.oldest_upload_last_day = Some(
                     usage

@@ -29,6 +29,7 @@ use crate::file_store::{
 use crate::grant::{self, UploadAccounts};
 use crate::host_quota::HostUploadQuotas;
 use crate::metrics::{UploadMetrics, UploadOutcome};
+use crate::old_urls::OldUrlSearches;
 
 /// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
 pub(crate) const SLOT_LIFETIME_SECONDS: u64 = 300;
@@ -57,6 +58,7 @@ pub struct UploadManager {
     /// Per-account locks that serialise uploads.
     upload_locks: Arc<Mutex<HashMap<FileOwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
+    pub(crate) old_urls: Arc<OldUrlSearches>,
     pub(crate) metrics: UploadMetrics,
     pub(crate) host_quotas: Option<Arc<HostUploadQuotas>>,
     /// The maximum bytes of each component that may upload in its own name.
@@ -147,6 +149,7 @@ impl UploadManager {
             upload_locks: Arc::default(),
             clock: parts.clock,
             metrics: UploadMetrics::register(parts.registry),
+            old_urls: Arc::default(),
             host_quotas: None,
             component_quotas: Arc::default(),
         })
@@ -176,6 +179,14 @@ impl UploadManager {
         self.clock.unix_millis() / 1000
     }
 
+    /// When a file expires that was uploaded at this time. Both are seconds since the Unix epoch.
+    pub(crate) fn expiry(&self, uploaded: u64) -> u64 {
+        match self.config.get().max_age_days {
+            0 => NEVER_EXPIRES,
+            days => uploaded.saturating_add(u64::from(days) * DAY),
+        }
+    }
+
     /// Creates an upload slot for an account. The slot's URLs start with `base`.
     ///
     /// # Errors
@@ -186,20 +197,16 @@ impl UploadManager {
         base: &str,
         request: UploadSlotRequest,
     ) -> Result<UploadSlotUrls, UploadSlotError> {
-        let (most, days) = {
-            let config = self.config.get();
-            (config.max_file_bytes, config.max_age_days)
-        };
+        let most = self.config.get().max_file_bytes;
         if request.size > most {
             self.metrics.uploads.of(UploadOutcome::TooLarge).increment();
             return Err(UploadSlotError::TooLarge(most));
         }
         let (now, owner) = (self.now(), self.secret.owner(account));
-        let place = match days {
-            0 => NEVER_EXPIRES,
-            days => now + u64::from(days) * DAY,
-        };
-        let expires = request.expires.unwrap_or(NEVER_EXPIRES).min(place);
+        let expires = request
+            .expires
+            .unwrap_or(NEVER_EXPIRES)
+            .min(self.expiry(now));
         let place = FileLocation::new(owner, expires).map_err(|error| {
             tracing::error!(%error, "upload slot not created: no random bytes available");
             UploadSlotError::Unavailable

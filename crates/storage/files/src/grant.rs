@@ -17,8 +17,8 @@ use crate::files::UploadManager;
 /// The accounts that may upload.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadAccounts {
-    store: Arc<dyn AccountDataStore>,
-    hosts: DomainSet,
+    pub(crate) store: Arc<dyn AccountDataStore>,
+    pub(crate) hosts: DomainSet,
     suspended: DomainSet,
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::BareJid;
 use rookery_storage::{AccountDataStore, StoreError};
 use tokio::time::{Instant, timeout};
 
@@ -64,7 +65,7 @@ impl UploadManager {
         self
     }
 
-    /// Sums the sizes of the files of a host's accounts.
+    /// Sums the sizes of the files of a host and its accounts.
     ///
     /// # Errors
     /// The store, the directory or the bucket failed.
@@ -132,7 +133,10 @@ impl UploadManager {
     ) -> Result<HostUsage, StoreError> {
         let (began, now) = (Instant::now(), self.now());
         slots.retain(|_, slot| now <= slot.until);
-        let (mut after, mut folders, mut measured_bytes) = (String::new(), 0, 0);
+        // The host itself owns the imported files of unknown uploaders.
+        let own = self.files_of(&BareJid::from_prepared(host)).await?;
+        let mut measured_bytes = own.iter().map(|it| it.bytes).sum();
+        let (mut after, mut folders) = (String::new(), 0);
         loop {
             let page = store
                 .list_accounts(host, Some(&after), PAGE_ACCOUNTS)

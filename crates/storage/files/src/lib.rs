@@ -10,6 +10,7 @@
 //! * `backup`: copying files to and from a backup; `download`: streaming a file;
 //! * `administration`: listing and deleting single files;
 //! * `host_quota`: the limit on the files of a whole host;
+//! * `import`: copying another server's files; `old_urls`: finding them by that server's URLs, which needs the store;
 //! * `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
@@ -24,7 +25,9 @@ mod file_store;
 mod files;
 mod grant;
 mod host_quota;
+mod import;
 mod metrics;
+mod old_urls;
 
 pub use address::{SignedUploadParams, name_in_url};
 pub use administration::UploadedFile;
@@ -33,6 +36,8 @@ pub use file_store::{ByteRange, FileStoreOpenError, FileTransferError, OpenedFil
 pub use files::{
     UploadDependencies, UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls, sweep,
 };
+pub use import::{ImportedFile, ImportedFiles};
+pub use old_urls::OldUrl;
 
 /// Registers the upload metrics without opening a file store.
 pub fn describe(registry: &rookery_telemetry::MetricRegistry) {

@@ -18,12 +18,16 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use rookery_files::{
-    ByteRange, FileTransferError, S3BucketConfig, SignedUploadParams, UploadDependencies,
-    UploadManager, UploadSlotError, UploadSlotRequest, UploadsConfig,
+    ByteRange, FileTransferError, ImportedFile, OldUrl, S3BucketConfig, SignedUploadParams,
+    UploadDependencies, UploadManager, UploadSlotError, UploadSlotRequest, UploadsConfig,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
-use rookery_storage::RemovedAccountCleanup;
+use rookery_storage::memory::MemoryStore;
+use rookery_storage::{
+    AccountRecordStore as _, AccountRecordUpdate, AccountStore as _, RemovedAccountCleanup,
+    ScramCredentials, WriteFencingToken,
+};
 use rookery_telemetry::MetricRegistry;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
@@ -323,4 +327,80 @@ async fn directory_backend_stores_files_and_leaves_no_leftovers() {
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     let left: Vec<_> = names.filter(|name| !name.ends_with("-deleted")).collect();
     assert!(left.is_empty(), "{left:?}");
+}
+
+fn old_file(url: &str, path: &Path) -> ImportedFile {
+    ImportedFile {
+        url: OldUrl::parse(url).unwrap(),
+        path: path.to_owned(),
+        size: 3,
+        uploaded: Clock::system().unix_millis() / 1000,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_copies_each_file_once_and_removes_only_imported_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = with_bucket(service(folder.path(), &RecordedS3Operations::default()).await);
+    for mut config in [small(), bucket] {
+        config.bytes_per_day = 100;
+        let (files, source) = (files(&config, folder.path()), folder.path().join("source"));
+        std::fs::write(&source, "old").unwrap();
+        let old = old_file("slot/a.png", &source);
+        let first = files.import(&romeo(), vec![old.clone()]).await.unwrap();
+        // The imported file has not used up the daily quota.
+        let token = upload(&files).await;
+        std::fs::remove_file(&source).unwrap();
+        let second = files
+            .import(&romeo(), vec![old, old_file("vanished/a.png", &source)])
+            .await
+            .unwrap();
+        assert_eq!(
+            (second.records, second.unreadable.len()),
+            (first.records, 1)
+        );
+        files.import(&romeo(), Vec::new()).await.unwrap();
+        let left = files.files_of(&romeo()).await.unwrap();
+        assert!(left.iter().map(|it| &it.token).eq([&token]));
+    }
+}
+
+#[tokio::test]
+async fn an_old_url_needs_the_segments_that_its_server_compared() {
+    let (folder, store) = (tempfile::tempdir().unwrap(), MemoryStore::new());
+    let (files, source) = (files(&small(), folder.path()), folder.path().join("source"));
+    std::fs::write(&source, "old").unwrap();
+    let old = ["slot/a", "owner/random/ö.png"].map(|it| old_file(it, &source));
+    let writes = files.import(&romeo(), old.to_vec()).await.unwrap().records;
+    store
+        .create_accounts(vec![(romeo(), ScramCredentials::default())])
+        .await
+        .unwrap();
+    let update = AccountRecordUpdate {
+        account: romeo(),
+        writes,
+        limit: u64::MAX,
+    };
+    store
+        .update_data(update, WriteFencingToken::NONE)
+        .await
+        .unwrap();
+    for (url, is_found) in [
+        ("/slot/any", true),
+        ("https://b.example/x/y/owner/random/%c3%B6%2Epng?a=/", true),
+        ("/owner/random/ö.png", true),
+        ("/owner/random/other.png", false),
+        ("/random/ö.png", false),
+        ("/slo/a", false),
+        ("/slot", false),
+    ] {
+        let token = files
+            .search_old_url(&store, &["a.example".to_owned()], url)
+            .await
+            .unwrap();
+        let found = files
+            .find(&token.unwrap_or_default(), ByteRange::Whole)
+            .await;
+        assert_eq!(found.unwrap().is_some(), is_found, "{url}");
+    }
 }

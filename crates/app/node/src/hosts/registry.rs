@@ -170,6 +170,20 @@ impl HostRegistry {
         }
     }
 
+    /// The configuration, with the served hosts of the store added to those of the file.
+    pub fn merged_config(&self) -> RookeryConfig {
+        let sources = self.sources.lock();
+        let (mut merged, in_file) = (sources.file.clone(), host_names(&sources.file));
+        let added = sources
+            .stored
+            .iter()
+            .filter(|(name, _)| self.served.names.contains(name) && !in_file.contains(name));
+        merged
+            .host
+            .extend(added.filter_map(|(_, it)| Some(it.content.as_ref().ok()?.0.clone())));
+        merged
+    }
+
     /// The webhooks of the served hosts.
     pub fn webhooks(&self) -> BTreeMap<String, rookery_webhooks::HostWebhook> {
         self.served.webhooks()

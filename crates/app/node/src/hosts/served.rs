@@ -32,6 +32,7 @@ pub(crate) struct ServedHosts {
     pub(crate) auth: ReloadableSettings<HashMap<String, HostAuthConfig>>,
     pub(crate) directories: rookery_auth::directory::Directories,
     pub(crate) notifier: rookery_auth::ChangeNotifier,
+    pub(crate) withheld_scram: rookery_auth::WithheldScram,
     pub(crate) retention: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
     /// The service domains that the configuration names itself.
     pub(super) configured_services: DomainSet,

@@ -212,10 +212,51 @@ pub(super) async fn get(
     address: UploadPathParams,
     request: HttpRequest,
 ) -> HttpResponse {
+    let (token, name) = &*address;
+    if files.is_token(token) {
+        download(&files, token, name, &request).await
+    } else {
+        old_url(files, request).await
+    }
+}
+
+/// Serves an imported file under the URL that another server gave it. Gets all requests that match no route.
+pub(super) async fn old_url(files: web::Data<UploadManager>, request: HttpRequest) -> HttpResponse {
+    let (method, path) = (request.method(), request.path());
+    if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) {
+        return HttpResponse::NotFound().finish();
+    }
+    match files.resolve_old_url(path).await {
+        Ok(Some(_)) if method == Method::OPTIONS => preflight().await,
+        Ok(Some(token)) => {
+            let name = path.rsplit('/').next().unwrap_or_default();
+            download(
+                &files,
+                &token,
+                &percent_decode_str(name).decode_utf8_lossy(),
+                &request,
+            )
+            .await
+        }
+        Ok(None) => with_cors(HttpResponse::NotFound().finish()),
+        Err(error) => {
+            tracing::debug!(%error, "cannot search the store for an imported file");
+            let (status, text) = status(&FileTransferError::Unavailable);
+            with_cors(plain(status, text))
+        }
+    }
+}
+
+async fn download(
+    files: &UploadManager,
+    token: &str,
+    name: &str,
+    request: &HttpRequest,
+) -> HttpResponse {
     let range = request.headers().get(header::RANGE);
     let part = range.and_then(|range| parse_range(range.to_str().ok()?));
     let wanted = part.unwrap_or(ByteRange::Whole);
-    let found = match files.find(&address.0, wanted).await {
+    let found = match files.find(token, wanted).await {
         Ok(Some(found)) => found,
         Ok(None) => {
             return with_cors(plain(
@@ -232,7 +273,7 @@ pub(super) async fn get(
             ));
         }
     };
-    HttpConnectionActivity::of(&request).mark_authenticated();
+    HttpConnectionActivity::of(request).mark_authenticated();
     let OpenedFile {
         size, range, bytes, ..
     } = found;
@@ -243,7 +284,7 @@ pub(super) async fn get(
         let range = format!("bytes {}-{last}/{size}", range.start);
         response.insert_header((header::CONTENT_RANGE, range));
     }
-    set_download_headers(&mut response, &address.1);
+    set_download_headers(&mut response, name);
     response
         .insert_header((
             header::LAST_MODIFIED,

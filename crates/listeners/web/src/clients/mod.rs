@@ -317,12 +317,14 @@ impl HttpHandlerContext {
         }
         if let Some(files) = &self.files {
             let file = web::resource("/upload/{address}/{name}")
-                .app_data(files.clone())
                 .route(web::put().to(files::put))
                 .route(web::get().to(files::get))
                 .route(web::head().to(files::get))
                 .route(web::method(Method::OPTIONS).to(files::preflight));
-            routes.service(file);
+            routes
+                .service(file)
+                .app_data(files.clone())
+                .default_service(web::to(files::old_url));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Account management: creation, bans and removal.
 
 mod import;
+mod names;
 mod quota;
 mod unserved;
 
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use rookery_delivery::{HookEvent, Hooks};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
-use rookery_stanza::jid::enforce_localpart;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{
@@ -27,7 +27,7 @@ use crate::directory::Directories;
 use crate::hashing::PasswordHashingPool;
 use crate::password::{ScramSalts, derive};
 use crate::status::{AccountStatus, StatusChange};
-use crate::{AccountBan, ChangeNotifier, HostAuthConfig};
+use crate::{AccountBan, ChangeNotifier, HostAuthConfig, WithheldScram};
 pub use import::NewAccount;
 pub use quota::AccountQuotas;
 pub use unserved::DeferredRemoval;
@@ -42,6 +42,7 @@ pub struct AccountManager {
     pub(crate) host_settings: ReloadableSettings<HashMap<String, HostAuthConfig>>,
     pub(crate) directories: Directories,
     notifier: ChangeNotifier,
+    pub(crate) withheld_scram: WithheldScram,
     pub(crate) store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Deletes the data that a removed account has outside the store.
@@ -102,6 +103,7 @@ impl AccountManager {
             host_settings: ReloadableSettings::default(),
             directories: Directories::default(),
             notifier: ChangeNotifier::default(),
+            withheld_scram: WithheldScram::default(),
             log: None,
             external_data: None,
             hashing,
@@ -175,6 +177,13 @@ impl AccountManager {
             notifier,
             ..self
         }
+    }
+
+    /// Sets the node's copy of the SCRAM hashes that hosts withhold.
+    #[must_use]
+    pub fn with_withheld_scram(mut self, withheld: WithheldScram) -> Self {
+        self.withheld_scram = withheld;
+        self
     }
 
     /// Tells the running server about stored changes.
@@ -390,6 +399,12 @@ impl AccountManager {
         is_invited: bool,
     ) -> Result<(), AccountError> {
         self.check_is_local(account)?;
+        // A new `straße` would lock out the imported `strasse`, whose user types that name.
+        if let Some(old) = account.nodeprep_form()
+            && self.status(&old).await?.is_imported
+        {
+            return Err(AccountError::Exists);
+        }
         self.clear_name(account, is_invited).await
     }
 
@@ -441,20 +456,6 @@ impl AccountManager {
         // The host itself is stored with an empty localpart.
         let after = after.or(Some(""));
         Ok(self.store.list_accounts(host, after, limit).await?)
-    }
-
-    /// Parses the JID of a new account (RFC 7622 §3.3, RFC 6120 §8.3.3.8), and checks that its host is served.
-    pub fn parse_account_jid(&self, jid: &str) -> Result<BareJid, AccountError> {
-        let (local, host) = jid.split_once('@').ok_or(AccountError::NoLocalpart)?;
-        // Check the raw localpart before parsing the JID, because parsing may map disallowed characters to allowed
-        // ones, and so hide them.
-        let local = enforce_localpart(local)?;
-        let account = BareJid::from_parts(Some(&local), host)?;
-        if self.hosts.contains(account.domain()) {
-            Ok(account)
-        } else {
-            Err(AccountError::UnknownHost(account.domain().to_owned()))
-        }
     }
 
     pub(crate) async fn hash(&self, password: String) -> Result<ScramCredentials, AccountError> {

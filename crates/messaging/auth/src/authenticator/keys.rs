@@ -19,8 +19,9 @@ impl Authenticator {
     pub(super) async fn find_keys_and_verify(
         &self,
         login: &mut SaslLogin,
-        wanted: ScramKeyRequest,
+        mut wanted: ScramKeyRequest,
     ) -> Result<SaslStepOutcome, LoginFailure> {
+        self.resolve_claim(login, &mut wanted.claim).await?;
         let account = wanted.claim.account();
         login.set_claimed(ClaimedAccount::named(account));
         if let Some(account) = account.filter(|it| login.offer().is_external(it)) {

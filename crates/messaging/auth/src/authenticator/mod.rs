@@ -3,6 +3,7 @@
 mod address_limit;
 mod failure;
 mod keys;
+mod old_names;
 mod status;
 
 use std::collections::HashMap;
@@ -34,6 +35,7 @@ use crate::mechanism::SaslMechanism;
 use crate::metrics::{AuthMetrics, LoginMetricGuard, LoginResult, MechanismLabel};
 use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 use crate::sasl2::{begin_task, finish_task};
+use crate::withheld_scram::ScramHashes;
 
 /// How long a login waits for the store. It does not ride out a failover, because clients give up and retry anyway.
 pub(crate) const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(15);
@@ -182,6 +184,7 @@ impl Authenticator {
             self.inner.hosts.get().get(host).unwrap_or(&unknown),
             protection,
         );
+        offer.withhold(self.withheld_scram(host));
         if self
             .directory_of(host)
             .is_some_and(|(_, it)| it.token_error().is_some())
@@ -189,6 +192,14 @@ impl Authenticator {
             offer.add_oauth();
         }
         offer
+    }
+
+    /// The SCRAM hashes that `host` does not offer, because imported accounts lack their keys.
+    pub fn withheld_scram(&self, host: &str) -> ScramHashes {
+        let accounts = self.inner.accounts.get();
+        accounts
+            .map(|it| it.withheld_scram.of(host))
+            .unwrap_or_default()
     }
 
     /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no SASL mechanism that
@@ -229,7 +240,7 @@ impl Authenticator {
             Ok(SaslStepOutcome::FindTokens(claim)) => {
                 let this = self.clone();
                 LoginStepResult::Pending(Box::pin(async move {
-                    let outcome = this.log_in_with_token(&mut login, &claim).await;
+                    let outcome = this.log_in_with_token(&mut login, claim).await;
                     this.outcome_to_reply(login, outcome)
                 }))
             }

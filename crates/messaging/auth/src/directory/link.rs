@@ -6,18 +6,16 @@ use prost::Message;
 use rookery_delivery::HookEvent;
 use rookery_stanza::BareJid;
 use rookery_storage::access::{KIND, REVOCATION, Revocation};
-use rookery_storage::{AccountRecord, AccountRecordWrite, ScramCredentials, ScramHash, ScramKeys};
+use rookery_storage::{AccountRecord, AccountRecordWrite, ScramCredentials, ScramHash};
 
 use super::{Directory, DirectoryError, DirectoryUser, Purpose, Refusal, Steps, Verdict};
 use crate::clients::CLIENT_RECORD_KIND;
 use crate::host_records::put;
+use crate::password::{UNUSABLE_KEY, unusable_keys};
 use crate::revocation::new_revocation;
 use crate::scram::hash;
 use crate::status::{StatusChange, write_records};
 use crate::{AccountError, AccountManager, AccountStatus, ScramSalts};
-
-/// A SCRAM key that no password yields.
-const UNUSABLE_KEY: [u8; 20] = [0; 20];
 
 /// An account's status records and keys; empty if it is not known to exist.
 type StoredLogin = (Vec<AccountRecord>, Option<ScramCredentials>);
@@ -283,7 +281,7 @@ impl AccountManager {
         if status.is_token_revoked(user) {
             return Err(Refusal::ExpiredToken.into());
         }
-        if status.link.is_none() && keys.sha1.stored_key == UNUSABLE_KEY {
+        if status.link.is_none() && !status.is_imported && keys.sha1.stored_key == UNUSABLE_KEY {
             let writes = vec![
                 put(KIND, REVOCATION, &derive_revocation(keys.salt(), now)),
                 put(
@@ -302,25 +300,10 @@ impl AccountManager {
 
     async fn create_external(&self, account: &BareJid) -> Result<(), AccountError> {
         self.parse_account_jid(account.as_str())?;
-        let sha1 = ScramKeys {
-            salt: ScramSalts::random()
-                .map_err(AccountError::Randomness)?
-                .sha1
-                .to_vec(),
-            iterations: self.iterations,
-            stored_key: UNUSABLE_KEY.to_vec(),
-            server_key: UNUSABLE_KEY.to_vec(),
-        };
+        let salts = ScramSalts::random().map_err(AccountError::Randomness)?;
         self.clear_name(account, false).await?;
-        self.insert_keys(
-            account.clone(),
-            ScramCredentials {
-                sha1,
-                ..ScramCredentials::default()
-            },
-        )
-        .await
-        .map(drop)
+        let keys = unusable_keys(self.iterations, &salts);
+        self.insert_keys(account.clone(), keys).await.map(drop)
     }
 
     /// Stores an answer about the account's owner. Returns whether it was new.

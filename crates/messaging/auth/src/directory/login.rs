@@ -31,8 +31,14 @@ impl Authenticator {
     pub(crate) async fn ask_directory(
         &self,
         login: &mut SaslLogin,
-        credential: Credential,
+        mut credential: Credential,
     ) -> Result<SaslStepOutcome, LoginFailure> {
+        if let Some(old) = self
+            .find_old_name(login, credential.account.as_ref())
+            .await?
+        {
+            credential.account = Some(old);
+        }
         login.set_claimed(ClaimedAccount::named(credential.account.as_ref()));
         let (accounts, directory) = self.directory_of(login.host()).ok_or_else(unavailable)?;
         let error = directory.token_error().filter(|_| credential.is_token);

@@ -166,6 +166,7 @@ async fn unknown_user_gets_a_stable_decoy_challenge() {
     assert_ne!(known, unknown, "the salts differ");
     assert_eq!(unknown, ask("romeo").await, "the decoy salt is stable");
     assert_eq!(unknown, ask("ROMEO").await, "in any spelling");
+    assert_eq!(ask("Straße").await, ask("strasse").await);
 }
 
 #[tokio::test]
@@ -372,4 +373,41 @@ async fn login_counts_as_a_success_only_once_it_has_a_session() {
     assert!(!server.counted("PLAIN", "success") && !server.counted("PLAIN", "unbound"));
     drop(authenticated);
     assert!(!server.counted("PLAIN", "success") && server.counted("PLAIN", "unbound"));
+}
+
+#[tokio::test]
+async fn a_name_reaches_its_rfc_6122_spelling_unless_it_has_an_account_itself() {
+    let server = Server::new().await;
+    for stored in ["strasse@localhost", "straße@localhost"] {
+        let account = vec![(BareJid::from_prepared(stored), credentials())];
+        server.store.create_accounts(account).await.unwrap();
+        let client = Client::new(ScramHash::Sha1, "Straße", PASSWORD);
+        let (login, reply) = server
+            .step(server.login(), start("SCRAM-SHA-1", Some(&client.first())))
+            .await;
+        let proof = client.last(&challenge(reply)).unwrap().message;
+        let scram = server
+            .step(login, LoginRequest::Response(proof.into()))
+            .await;
+        let plain = server
+            .plain(server.login(), "Straße@localhost\0Straße\0pencil")
+            .await;
+        for (_, reply) in [scram, plain] {
+            assert!(
+                matches!(&reply, LoginReply::Success(it) if it.account.as_str() == stored),
+                "{reply:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_does_not_reach_the_rfc_6122_spelling() {
+    let server = Server::new().await;
+    let account = vec![(BareJid::from_prepared("strasse@localhost"), credentials())];
+    server.store.create_accounts(account).await.unwrap();
+    let tls = certified(&["straße@localhost"]);
+    let login = server.authenticator.begin("localhost", Some(tls), origin());
+    let (_, reply) = server.step(login, start("EXTERNAL", Some(""))).await;
+    assert!(matches!(reply, LoginReply::Failure { .. }), "{reply:?}");
 }

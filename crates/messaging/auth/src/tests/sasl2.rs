@@ -668,3 +668,28 @@ async fn token_expiry_follows_the_configured_lifetime_xep_0484() {
     assert!((now + 98_000..=now + 102_000).contains(&token.expiry));
     assert_eq!(server.plain(agent()).await.0.profile(), SaslProfile::Sasl2);
 }
+
+#[tokio::test]
+async fn password_token_and_from_reach_the_rfc_6122_spelling_of_a_name() {
+    let (server, stored) = (
+        Server::new().await,
+        BareJid::from_prepared("strasse@localhost"),
+    );
+    server
+        .store
+        .create_accounts(vec![(stored.clone(), credentials())])
+        .await
+        .unwrap();
+    let mut options = Sasl2Options {
+        from: BareJid::parse("Straße@localhost").ok(),
+        token: Some(UNBOUND.to_owned()),
+        ..agent()
+    };
+    let (_, reply) = server
+        .start("PLAIN", "\0Straße\0pencil".as_bytes(), options.clone())
+        .await;
+    let message = initiate("Straße", &success(reply).grants.token.unwrap().token, &[]);
+    options.fast = Some(default_use());
+    let (_, reply) = server.start(UNBOUND, &message, options).await;
+    assert_eq!(success(reply).account, stored);
+}

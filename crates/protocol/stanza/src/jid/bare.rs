@@ -1,6 +1,6 @@
 //! Bare addresses: an account, a room, or a host.
 
-use super::{Jid, JidError, JidPart, JidPartProblem};
+use super::{Jid, JidError, JidPart, JidPartProblem, prepare};
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
@@ -58,6 +58,13 @@ impl BareJid {
     /// The domainpart of the JID.
     pub fn domain(&self) -> &str {
         self.0.domain()
+    }
+
+    /// The address as a server that follows RFC 6122 stores it, if that differs: `strasse` for `straße`.
+    pub fn nodeprep_form(&self) -> Option<Self> {
+        let local = prepare::nodeprep(self.local().filter(|it| !it.is_ascii())?)?;
+        let form = Self::from_parts(Some(&local), self.domain()).ok()?;
+        (form != *self).then_some(form)
     }
 
     /// Builds the full JID with this resource.

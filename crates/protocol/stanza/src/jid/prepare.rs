@@ -164,7 +164,7 @@ fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
 
 /// Applies Nodeprep (RFC 6122 Appendix A). Like Prosody, it also accepts characters that were added to Unicode after
 /// version 3.2, such as emoji (RFC 3454 §7), but only if they need no mapping, because its tables have none for them.
-fn nodeprep(text: &str) -> Option<String> {
+pub(super) fn nodeprep(text: &str) -> Option<String> {
     let is_usable = |c: char| !tables::unassigned_code_point(c) || needs_no_mapping(c);
     let prepared: String = text
         .chars()

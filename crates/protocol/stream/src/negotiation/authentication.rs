@@ -5,6 +5,7 @@ use std::time::Instant;
 use rookery_stanza::{BareJid, StreamCondition};
 use rookery_xml::Element;
 
+use super::opening::names_account;
 use super::{StreamNegotiation, StreamNegotiationState};
 use crate::effect::{SaslRequest, StreamEffect};
 use crate::failure::StreamFailure;
@@ -192,7 +193,7 @@ impl StreamNegotiation {
         // The stream header's `from` must match the account. Check that only under TLS, because an attacker may have
         // altered an unencrypted header.
         let claimed = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
-        if self.tls.is_some() && claimed.is_some_and(|from| *from != account) {
+        if self.tls.is_some() && claimed.is_some_and(|from| !names_account(from, &account)) {
             return self.fail(StreamCondition::InvalidFrom.into(), now, effects);
         }
         effects.push(StreamEffect::Send(sasl::success(data)));

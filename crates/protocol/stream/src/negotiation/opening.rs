@@ -114,7 +114,7 @@ impl StreamNegotiation {
             let error = StreamError::new(StreamCondition::NotAuthorized);
             return Some(error.with_text("the client authenticated for a different host"));
         }
-        let differs = claimed.is_some_and(|from| from != *account);
+        let differs = claimed.is_some_and(|from| !names_account(&from, account));
         differs.then(|| StreamCondition::InvalidFrom.into())
     }
 
@@ -185,4 +185,9 @@ impl StreamNegotiation {
             self.fail(StreamError::see_other_host(host).into(), now, effects);
         }
     }
+}
+
+/// Whether a stream's `from` is the account, or a spelling that logs in to it, as `straße` does to `strasse`.
+pub(super) fn names_account(from: &BareJid, account: &BareJid) -> bool {
+    from == account || from.nodeprep_form().as_ref() == Some(account)
 }

@@ -160,13 +160,11 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     .await;
     dave.log_out().await.unwrap();
     server.terminate().await.unwrap();
-    assert!(
-        server
-            .command(&["user", "delete", "dave@localhost"])
-            .unwrap()
-            .status
-            .success()
-    );
+    super::run(&server, &["user", "delete", "dave@localhost"]);
+    // Release 0.1.0 has no importer.
+    if !is_previous_release {
+        crate::import_logins::import(&server);
+    }
     server.restart().await.unwrap();
 
     // Release 0.1.0 has no followers.

@@ -99,6 +99,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         let listed = server.command(&["user", "list"]).unwrap().stdout;
         assert!(listed.starts_with(b"alice@localhost\n"));
         assert!(fixture::has_host(server));
+        crate::import_logins::check(server).await;
         assert!(fixture::has_group(server).await);
         subscriptions::check(server).await;
     }

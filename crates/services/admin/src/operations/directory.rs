@@ -42,7 +42,7 @@ impl Operation for CheckLogin {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<LoginCheck> {
         let (account, steps) = (
-            cx.accounts.parse_account_jid(self.jid.0.as_str())?,
+            cx.accounts.parse_existing_jid(self.jid.0.as_str())?,
             Steps::recording(),
         );
         let status = cx.accounts.status(&account).await?;
@@ -94,7 +94,7 @@ impl Operation for CheckPassword {
         OperationSpec::write("check_password", "password_check", ADMINS).host_field("jid");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<PasswordCheck> {
-        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
         let status = cx.accounts.status(&account).await?;
         // An LDAP server takes an empty password for an anonymous login.
         if self.password.0.is_empty()
@@ -247,7 +247,7 @@ impl Operation for LinkUser {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         cx.check_sessions_can_end()?;
-        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
         cx.accounts.link(&account, self.replace).await?;
         Ok(Done {})
     }

@@ -107,7 +107,12 @@ impl Operation for DeleteFile {
             .rsplit_once("/upload/")
             .map_or(&*self.file, |(_, path)| path);
         let token = path.split('/').next().unwrap_or_default();
-        let deleted = uploads(cx)?.delete_file(token, owner.as_ref()).await?;
+        let files = uploads(cx)?;
+        let imported = files
+            .search_old_url(&*cx.data.store, &cx.hosts.to_vec(), &self.file)
+            .await?;
+        let token = imported.as_deref().unwrap_or(token);
+        let deleted = files.delete_file(token, owner.as_ref()).await?;
         deleted
             .then_some(Done {})
             .ok_or_else(|| ErrorCode::NotFound.refuse("there is no such file"))

@@ -127,6 +127,9 @@ pub(super) struct HostDetails {
     webhook_url: Option<String>,
     webhook_events: Vec<String>,
     webhook_bodies: bool,
+    /// The SCRAM mechanisms that an import or `set_host_scram` has turned off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    withheld_scram: Vec<String>,
     services: Vec<String>,
     certificate_expires: Option<Timestamp>,
     certificate_names: Vec<String>,
@@ -161,6 +164,7 @@ impl Operation for ShowHost {
                     vec!["the certificate is not valid for this host".to_owned()];
             }
         }
+        let withheld = cx.accounts.host_records(&host).withheld_scram().await?;
         let policy = control.policy(&host);
         let (quota, webhook) = (
             |it| policy.quotas.get(&it).copied(),
@@ -177,6 +181,7 @@ impl Operation for ShowHost {
             webhook_events: webhook.map(|it| it.events.clone()).unwrap_or_default(),
             webhook_bodies: webhook.is_some_and(|it| it.bodies),
             source: if settings.is_stored { "store" } else { "file" }.to_owned(),
+            withheld_scram: withheld.names().map(str::to_owned).collect(),
             services: settings.services,
             certificate_expires,
             certificate_names: certificate.names,

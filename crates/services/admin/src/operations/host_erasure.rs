@@ -188,11 +188,16 @@ impl Erasure<'_> {
         }
     }
 
-    /// Erases the pubsub service, the host's own records and its tokens, and removes the mark.
+    /// Erases the pubsub service, the host's own files, records and tokens, and removes the mark.
     async fn finish(&mut self) -> AdminResult<()> {
         let (cx, host, control) = (self.cx, self.host, self.cx.host_control()?);
         if let Some(service) = remains::pubsub(cx, host).await? {
             erase_stored(cx, &service).await?;
+        }
+        if let Some(files) = &cx.files {
+            files
+                .remove_host_files(&*cx.data.store, &BareJid::from_prepared(host))
+                .await?;
         }
         let has_deferred =
             remains::has_entity(cx, host).await? && cx.accounts.host_records(host).erase().await?;

@@ -184,7 +184,7 @@ impl Operation for CreateResetLink {
         .command("user", "reset-link");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ResetLink> {
-        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
         cx.check_may_set_password(&account)?;
         let base = cx
             .node()?

@@ -19,6 +19,7 @@ mod host_export;
 mod host_policy;
 mod host_remains;
 mod host_removal;
+mod host_scram;
 mod hosts;
 mod links;
 pub(crate) mod messages;
@@ -140,6 +141,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<hosts::AddHost>(),
     AnyOperation::of::<hosts::ConfigureHost>(),
     AnyOperation::of::<hosts::SetHostCertificate>(),
+    AnyOperation::of::<host_scram::SetHostScram>(),
     AnyOperation::of::<host_details::ShowHostUsage>(),
     AnyOperation::of::<host_policy::SetHostQuotas>(),
     AnyOperation::of::<host_policy::SetHostWebhook>(),

@@ -6,9 +6,6 @@ use rookery_stanza::MessageType;
 use super::messages::message;
 use super::prelude::*;
 
-/// Maximum size of a message. Every node keeps the messages of all hosts with logins in memory.
-const MAX_BYTES: usize = 8192;
-
 /// Set the message that each user of a host gets once, at the next login.
 ///
 /// Setting the same text again changes nothing.
@@ -41,10 +38,11 @@ impl Operation for SetMotd {
             welcome,
             ..
         } = self;
-        if message(MessageType::Normal, &body, subject.as_deref())?.size() > MAX_BYTES {
+        if message(MessageType::Normal, &body, subject.as_deref())?.size() > HostMessage::MAX_BYTES
+        {
             return Err(AdminError::invalid(
                 "body",
-                format!("must fit a stanza of {MAX_BYTES} bytes"),
+                format!("must fit a stanza of {} bytes", HostMessage::MAX_BYTES),
             ));
         }
         let since = match records.message(kind(welcome)).await? {

@@ -79,7 +79,7 @@ impl Operation for ReserveName {
         .message("{jid} reserved");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
         cx.accounts
             .host_records(account.domain())
             .reserve(&account)
@@ -104,7 +104,7 @@ impl Operation for ReleaseName {
         .message("{jid} released");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        let account = cx.accounts.parse_account_jid(self.jid.0.as_str())?;
+        let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
         cx.accounts
             .host_records(account.domain())
             .release(&account)

@@ -115,7 +115,7 @@ impl Operation for SetPassword {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         cx.check_sessions_can_end()?;
-        let account = cx.accounts.parse_account_jid(&self.jid)?;
+        let account = cx.accounts.parse_existing_jid(&self.jid)?;
         cx.check_may_set_password(&account)?;
         if self.keep_sessions {
             cx.accounts

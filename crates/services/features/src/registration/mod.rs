@@ -228,7 +228,7 @@ impl AccountManagementIqHandler {
         // §3.1.1: an authenticated user cannot register a second account.
         let account = context.account.jid;
         let named = BareJid::from_parts(Some(&username), account.domain());
-        if named.ok().as_ref() != Some(account) {
+        if !named.is_ok_and(|it| it == *account || it.nodeprep_form().as_ref() == Some(account)) {
             return self.refuse(RegistrationAction::ChangePassword, Condition::NotAcceptable);
         }
         let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
