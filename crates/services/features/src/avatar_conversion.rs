@@ -45,19 +45,24 @@ pub(crate) async fn photo(
         items.map_err(|error| to_stanza_error(&error))
     };
     let described = newest(METADATA).await?.pop().and_then(|item| item.payload);
-    let Some(info) = described.as_ref().and_then(info) else {
+    let Some(metadata) = described.filter(|it| info(it).is_some()) else {
         return Ok(None);
     };
-    let is_it = |item: &PubsubItem| info.attribute("id") == Some(&item.id);
-    let data = newest(DATA).await?.into_iter().find(is_it);
-    let Some(data) = data.and_then(|item| item.payload) else {
-        return Ok(None);
-    };
+    Ok(to_photo(&metadata, &newest(DATA).await?))
+}
+
+/// Builds a vCard `<PHOTO/>` from the image that `metadata` names.
+pub(crate) fn to_photo(metadata: &Element, images: &[PubsubItem]) -> Option<Element> {
+    let info = info(metadata)?;
+    let image = images
+        .iter()
+        .find(|it| info.attribute("id") == Some(&it.id))?;
+    let data = image.payload.as_ref()?;
     let said = |name: &'static str, text: &str| Element::new(name, VCARD).with_text(text);
     let photo = Element::new("PHOTO", VCARD)
         .with_child(said("TYPE", info.attribute("type").unwrap_or("image/png")))
         .with_child(said("BINVAL", data.text().trim()));
-    Ok(Some(photo))
+    Some(photo)
 }
 
 /// Returns the changes that bring the PEP avatar nodes in line with a new vCard. `hash` is the hash
@@ -71,23 +76,28 @@ pub(crate) fn changes(
     if hash == before {
         return Ok(Vec::new());
     }
-    let Some((hash, (kind, image))) = hash.zip(image(vcard)) else {
+    let Some((hash, payloads)) = hash.and_then(|it| Some((it, payloads(vcard, it)?))) else {
         let nothing = ("none".into(), Element::new("metadata", METADATA));
         let metadata = service.change_as_account(METADATA, SETTINGS)?;
         return Ok(vec![metadata.replacing(vec![nothing], Vec::new())]);
     };
-    let id: Box<str> = hash.as_str().into();
+    let publish = |(node, payload)| {
+        let change = service.change_as_account(node, SETTINGS)?;
+        Ok(change.replacing(vec![(hash.as_str().into(), payload)], Vec::new()))
+    };
+    payloads.into_iter().map(publish).collect()
+}
+
+/// Converts a vCard's photo to a payload for each avatar node.
+pub(crate) fn payloads(vcard: &Element, hash: &PhotoHash) -> Option<[(&'static str, Element); 2]> {
+    let (kind, image) = image(vcard)?;
     let info = Element::new("info", METADATA)
-        .with_attribute("id", id.to_string())
+        .with_attribute("id", hash.as_str().to_owned())
         .with_attribute("type", kind)
         .with_attribute("bytes", image.len().to_string());
     let metadata = Element::new("metadata", METADATA).with_child(info);
     let data = Element::new("data", DATA).with_text(STANDARD.encode(image));
-    let publish = |node, payload| {
-        let change = service.change_as_account(node, SETTINGS)?;
-        Ok::<_, StanzaError>(change.replacing(vec![(id.clone(), payload)], Vec::new()))
-    };
-    Ok(vec![publish(DATA, data)?, publish(METADATA, metadata)?])
+    Some([(DATA, data), (METADATA, metadata)])
 }
 
 /// Returns the media type and bytes of a vCard's photo.

@@ -109,7 +109,7 @@ fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
 }
 
 /// Converts a XEP-0402 bookmark to XEP-0048.
-fn to_legacy(item: &PubsubItem) -> Option<Element> {
+pub(crate) fn to_legacy(item: &PubsubItem) -> Option<Element> {
     let newer = item.payload.as_ref()?;
     let mut older = Element::new("conference", LEGACY).with_attribute("jid", item.id.to_string());
     for attribute in ["name", "autojoin"] {

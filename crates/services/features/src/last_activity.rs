@@ -85,6 +85,11 @@ pub fn last_logout(records: &[AccountRecord]) -> Result<Option<(u64, String)>, S
         .transpose()
 }
 
+/// Builds the record of a logout from another server.
+pub(crate) fn import(at: u64, status: String) -> AccountRecordWrite {
+    LastLogout { at, status }.write()
+}
+
 /// Builds a last activity reply (XEP-0012 §2), with the elapsed time in seconds and the status
 /// text, if any.
 fn query(milliseconds: u64, status: &str) -> Element {

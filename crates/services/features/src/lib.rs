@@ -25,6 +25,7 @@ pub mod flexible_offline;
 pub mod instant_messaging;
 pub mod invitations;
 pub mod last_activity;
+pub mod migration;
 pub mod outage_status;
 pub mod personal_eventing;
 pub mod ping;

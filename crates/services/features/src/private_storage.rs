@@ -18,14 +18,18 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::migration::AccountImport;
 use crate::personal_eventing::{PepFeature, PepSideEffects};
 use crate::{FeaturesConfigError, bookmarks};
 use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement, to_stanza_error};
 
-const NAMESPACE: &str = "jabber:iq:private";
+pub(crate) const NAMESPACE: &str = "jabber:iq:private";
 
 /// The store's record kind for private XML. Each record is named `{namespace}name` after its element.
-const KIND: &str = "private";
+pub(crate) const KIND: &str = "private";
+
+/// The record name of XEP-0048 bookmarks.
+pub(crate) const BOOKMARKS: &str = "{storage:bookmarks}storage";
 
 /// `[features.private_storage]`: private XML that clients store on the server (XEP-0049), such as bookmarks, notes
 /// and settings.
@@ -186,8 +190,7 @@ pub(crate) async fn bookmarks(
     records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Element, StanzaError> {
-    let name = "{storage:bookmarks}storage";
-    let kept = records.read(account, KIND, Some(name)).await?;
+    let kept = records.read(account, KIND, Some(BOOKMARKS)).await?;
     let read = kept
         .first()
         .map(|datum| StoredElement::from_record(&datum.value));
@@ -201,8 +204,34 @@ pub(crate) fn without_rooms(mut storage: Element) -> AccountRecordWrite {
     write(storage)
 }
 
+/// Builds the records of another server's elements, which have different names.
+pub(crate) fn import(
+    import: &mut AccountImport<'_>,
+    elements: impl Iterator<Item = Element>,
+) -> Vec<AccountRecordWrite> {
+    let (limits, mut writes) = (&import.features.private_storage, Vec::new());
+    for write in elements.map(write) {
+        if let AccountRecordWrite::Put { value, .. } = &write {
+            import.check_limit(
+                "features.private_storage.max_element_bytes",
+                limits.max_element_bytes,
+                value.len(),
+                "bytes",
+            );
+            writes.push(write);
+        }
+    }
+    import.check_limit(
+        "features.private_storage.max_elements",
+        limits.max_elements,
+        writes.len(),
+        "elements",
+    );
+    writes
+}
+
 /// The record name of an element.
-fn record_name(element: &Element) -> String {
+pub(crate) fn record_name(element: &Element) -> String {
     format!("{{{}}}{}", element.namespace(), element.name())
 }
 

@@ -29,6 +29,9 @@ pub(crate) const NAMESPACE: &str = "vcard-temp";
 /// The store's record kind for vCards. An account has at most one such record.
 pub(crate) const KIND: &str = "vcard";
 
+/// The PEP node of the nickname (XEP-0172).
+const NICK: &str = "http://jabber.org/protocol/nick";
+
 /// `[features.vcard]`: user profiles (XEP-0054), including the photo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -100,6 +103,8 @@ impl VCardFeature {
             .iter()
             .all(|node| self.eventing.may_read(node, context));
         let sees_profile = self.eventing.may_read_legacy_copy(vcard4::NODE, context);
+        let sees_nick = self.eventing.may_read(NICK, context)
+            && self.eventing.may_read_legacy_copy(NICK, context);
         let has_avatar_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
         // The user has not chosen to publish the directory's data, so strangers on other domains do not get it.
         let sees_directory = context.host.has_directory
@@ -116,6 +121,9 @@ impl VCardFeature {
             } else {
                 None
             };
+            if vcard.is_none() && sees_nick {
+                vcard = of_nick(&records, &account).await?;
+            }
             if sees_directory {
                 add_directory_fields(&records, &account, &mut vcard).await?;
             }
@@ -213,6 +221,17 @@ pub(crate) async fn replace_from_vcard4(
     Ok(vcard.map_or(AccountRecordWrite::Remove { kind, name }, write))
 }
 
+/// COMPAT: Prosody shows the PEP nickname of an account that has no vCard, so imported accounts may have only that.
+async fn of_nick(
+    records: &QuotaLimitedRecordStore,
+    account: &BareJid,
+) -> Result<Option<Element>, StanzaError> {
+    let items = rookery_pubsub::all_items(records, account, NICK).await;
+    let newest = items.map_err(|error| to_stanza_error(&error))?.pop();
+    let nick = newest.and_then(|it| it.payload).filter(Element::has_text);
+    Ok(nick.map(|it| empty().with_child(Element::new("NICKNAME", NAMESPACE).with_text(it.text()))))
+}
+
 /// Replaces the name and the e-mail address with those that the account's directory has.
 async fn add_directory_fields(
     records: &QuotaLimitedRecordStore,
@@ -248,12 +267,12 @@ async fn add_directory_fields(
     Ok(())
 }
 
-fn empty() -> Element {
+pub(crate) fn empty() -> Element {
     Element::new("vCard", NAMESPACE)
 }
 
 /// Builds the write that stores a vCard.
-fn write(vcard: Element) -> AccountRecordWrite {
+pub(crate) fn write(vcard: Element) -> AccountRecordWrite {
     AccountRecordWrite::Put {
         kind: KIND,
         name: String::new(),

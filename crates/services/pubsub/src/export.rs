@@ -96,6 +96,10 @@ impl PubsubItem {
 impl PubsubNode {
     /// The configuration, subscriptions and affiliations, as an owner reads them (XEP-0060 §8.2, §8.8, §8.9).
     pub fn to_xml(&self, name: &str) -> Element {
+        self.owner_view(name, FormType::Result)
+    }
+
+    pub(crate) fn owner_view(&self, name: &str, form_type: FormType) -> Element {
         let part =
             |part: &'static str| Element::new(part, OWNER).with_attribute("node", name.to_owned());
         let entry = |kind: &'static str, jid: &str, state: &'static str| {
@@ -111,7 +115,7 @@ impl PubsubNode {
             .affiliations
             .iter()
             .map(|(jid, it)| entry("affiliation", jid.as_str(), it.as_str()));
-        let form = self.configuration.form(FormType::Result).to_element();
+        let form = self.configuration.form(form_type).to_element();
         Element::new("pubsub", OWNER)
             .with_child(part("configure").with_child(form))
             .with_child(subscriptions.fold(part("subscriptions"), Element::with_child))

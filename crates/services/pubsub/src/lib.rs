@@ -16,11 +16,13 @@ mod engine;
 mod error;
 mod event;
 mod export;
+mod import;
 mod item;
 mod node;
 mod nodes;
 mod request;
 mod setting;
+mod snapshot;
 mod store;
 mod subscription;
 #[cfg(test)]
@@ -39,6 +41,7 @@ pub use item::PubsubItem;
 pub use node::PubsubNode;
 pub use nodes::PubsubNodeMap;
 pub use request::{ParsedPubsubOwnerRequest, ParsedPubsubRequest};
+pub use snapshot::PubsubSnapshot;
 pub use store::{INDEX, ITEMS, NODES, all_items};
 
 /// The namespace of the requests in §5 to §7.

@@ -12,7 +12,7 @@ use crate::error::specific;
 use crate::{OWNER, PUBSUB};
 
 /// Maximum size of a node name or item id, the same as for the parts of a JID.
-const MAX_NAME_BYTES: usize = 1023;
+pub(crate) const MAX_NAME_BYTES: usize = 1023;
 
 /// A request in the `pubsub` namespace.
 #[derive(Clone, Debug, PartialEq)]

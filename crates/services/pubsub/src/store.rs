@@ -61,7 +61,7 @@ pub(crate) struct PubsubItemProto {
 }
 
 /// The name of an item's record.
-fn item_name(node: &str, id: &str) -> String {
+pub(crate) fn item_name(node: &str, id: &str) -> String {
     format!("{node}\u{1f}{id}")
 }
 

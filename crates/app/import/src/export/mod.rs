@@ -188,7 +188,8 @@ fn count_omitted(entity: &AccountBackup, report: &mut Report) {
     for backup in &entity.data {
         let what = match backup.record.kind.as_str() {
             "client" => "known clients with their login tokens",
-            "host.group" => "shared roster groups",
+            // The record without a name is the groups' revision.
+            "host.group" if !backup.record.name.is_empty() => "shared roster groups",
             "host.invitation" | "invitation" => "invitations",
             "host.message" => "messages of the day and welcome messages",
             "host.reserved_name" => "reserved names",

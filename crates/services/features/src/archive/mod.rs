@@ -8,7 +8,7 @@
 //! * `retention`: removal of old messages (§3.2).
 
 mod config;
-mod preferences;
+pub(crate) mod preferences;
 mod query;
 pub mod retention;
 mod rooms;

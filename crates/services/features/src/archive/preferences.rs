@@ -8,6 +8,7 @@ use rookery_extension::{
     IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
     VirtualHost,
 };
+use rookery_import_stream::Place;
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
 use rookery_stanza::{Condition, Jid, StanzaError, ns};
@@ -16,6 +17,7 @@ use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
+use crate::migration::AccountImport;
 use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// The store's record kind for archiving preferences. An account has at most one such record.
@@ -39,7 +41,7 @@ pub(super) struct ArchivePreferencesPolicy;
 
 /// The preferences of an account that does not use the default of archiving everything.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ArchivePreferences(MamPreferences);
+pub(crate) struct ArchivePreferences(MamPreferences);
 
 #[derive(Clone, PartialEq, Message)]
 struct ArchivePreferencesProto {
@@ -103,6 +105,43 @@ impl ArchivePreferencesHandler {
             change.map(|done| done.unwrap_or_else(|error| IqAnswerWithActions::from(Err(error))));
         IqAnswer::Ordered(outcome.boxed())
     }
+}
+
+/// Converts another server's preferences. `lists` has the JIDs that are always and never archived.
+pub(crate) fn import(
+    import: &mut AccountImport<'_>,
+    place: Place<'_>,
+    default: Option<String>,
+    lists: [Vec<String>; 2],
+) -> AccountRecordWrite {
+    let default = match default.as_deref() {
+        None | Some("always") => ArchivePolicy::Always,
+        Some("roster") => ArchivePolicy::Roster,
+        Some("never") => ArchivePolicy::Never,
+        Some(_) => {
+            import
+                .report
+                .omitted("unknown archiving policies, which become `never`", 1, place);
+            ArchivePolicy::Never
+        }
+    };
+    let [always, never]: [Vec<_>; 2] = lists.map(|list| {
+        list.iter()
+            .filter_map(|it| import.jid(place, "archive preferences", it))
+            .collect()
+    });
+    import.check_limit(
+        "archive.max_preferences",
+        import.archive.max_preferences,
+        always.len() + never.len(),
+        "addresses",
+    );
+    let preferences = ArchivePreferences(MamPreferences {
+        default,
+        always,
+        never,
+    });
+    write(Some(&preferences).filter(|it| it.0 != default_preferences()))
 }
 
 /// Builds the store write that saves the archiving preferences, or deletes them if `kept` is
@@ -177,6 +216,12 @@ impl ArchivingPolicy for ArchivePreferencesPolicy {
 }
 
 // === impl ArchivePreferences ===
+
+impl ArchivePreferences {
+    pub(crate) fn to_element(&self) -> Element {
+        self.0.to_element()
+    }
+}
 
 impl AccountData for ArchivePreferences {
     const KIND: &'static str = KIND;

@@ -101,6 +101,15 @@ impl Default for PepConfig {
 }
 
 impl PepConfig {
+    pub(crate) fn limits(&self) -> PubsubLimits {
+        PubsubLimits {
+            items: self.max_items,
+            item_bytes: self.max_item_bytes,
+            nodes: self.max_nodes,
+            affiliates_or_subscribers: MAX_ADDRESSES_PER_NODE,
+        }
+    }
+
     pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         FeaturesConfigError::at_least_one("personal_eventing.max_nodes", self.max_nodes)?;
         FeaturesConfigError::at_least_one("personal_eventing.max_items", self.max_items as usize)?;
@@ -167,13 +176,10 @@ impl PepFeature {
     }
 
     fn node_limits(&self) -> PubsubLimits {
-        let settings = self.settings.get();
-        let config = &settings.personal_eventing;
+        let limits = self.settings.get().personal_eventing.limits();
         PubsubLimits {
-            items: config.max_items,
-            item_bytes: config.max_item_bytes,
-            nodes: config.max_nodes.saturating_add(self.reserved_nodes),
-            affiliates_or_subscribers: MAX_ADDRESSES_PER_NODE,
+            nodes: limits.nodes.saturating_add(self.reserved_nodes),
+            ..limits
         }
     }
 

@@ -93,6 +93,18 @@ impl PrivacyList {
         Ok(Self { items })
     }
 
+    /// Reads another server's list, and skips invalid items.
+    pub(super) fn import(list: &Element) -> Self {
+        let mut items: Vec<_> = list.children().flat_map(PrivacyListItem::parse).collect();
+        items.sort_by_key(|item| item.order);
+        // COMPAT: ejabberd gives all blocked addresses the order 0.
+        if items.is_sorted_by(|one, next| one.order < next.order) {
+            Self { items }
+        } else {
+            Self { items }.with_blocked_first(std::iter::empty())
+        }
+    }
+
     /// Serialises the list under this name.
     pub(super) fn to_element(&self, name: &str) -> Element {
         let list = Element::new("list", NAMESPACE).with_attribute("name", name.to_owned());

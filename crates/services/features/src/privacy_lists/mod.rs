@@ -6,6 +6,7 @@
 
 mod filter;
 mod list;
+pub(crate) mod migration;
 mod request;
 mod rules;
 #[cfg(test)]

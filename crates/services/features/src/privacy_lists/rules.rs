@@ -16,6 +16,7 @@ use rookery_xml::Element;
 use super::NAMESPACE;
 use super::list::{PrivacyAction, PrivacyList, PrivacyTrafficKind};
 use crate::blocking::{self, UserBlockList};
+use crate::migration::load;
 use rookery_storage::records::StoredElement;
 
 /// The store's record kind for privacy lists. There is one record per list, and one that names the default list.
@@ -124,6 +125,23 @@ impl PrivacyRules {
             lists: kept.get().cloned().unwrap_or_default(),
             blocked: kept.get().cloned().unwrap_or_default(),
         }
+    }
+
+    /// Decodes the rules from all records of an account.
+    pub(super) fn read(records: &[AccountRecord]) -> Result<Self, StoreError> {
+        Ok(Self {
+            lists: load(records)?.unwrap_or_default(),
+            blocked: load(records)?.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn blocked(&self) -> &UserBlockList {
+        &self.blocked
+    }
+
+    /// The lists without the block list's entries.
+    pub(super) fn stored_lists(&self) -> impl Iterator<Item = &PrivacyList> {
+        self.lists.lists.values()
     }
 
     /// Replaces the block list.

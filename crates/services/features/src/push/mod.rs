@@ -1,5 +1,6 @@
 //! XEP-0357: Push Notifications.
 
+pub(crate) mod import;
 mod notification;
 mod services;
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl ItemEditOutcome {
 
 impl PubsubNode {
     /// Caches an item as the last published one, if the node is configured to resend its last item.
-    pub(super) fn cache_last_item(&mut self, item: &PubsubItem) {
+    pub(crate) fn cache_last_item(&mut self, item: &PubsubItem) {
         self.last = (self.configuration.send_last() != SendLastItemPolicy::Never).then(|| {
             let payload = item.payload.as_ref();
             let is_small =
