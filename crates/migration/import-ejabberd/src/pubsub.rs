@@ -1,6 +1,6 @@
 //! Converts pubsub and PEP nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_import_stream::{FormOption, Node, NodeItem, PubsubData, Record};
 use serde::{Deserialize, Serialize};
@@ -97,10 +97,31 @@ pub(crate) fn emit(
         node.affiliations
             .extend(owners.into_iter().map(|it| (it, "owner".to_owned())));
     }
+    node.options = form(options, out);
+    admit_subscribers(&mut node);
     node.affiliations.sort_unstable();
     node.subscriptions.sort_unstable();
-    node.options = form(options, out);
     out.record(Record::Pubsub(PubsubData::Node(node)))
+}
+
+/// ejabberd's whitelist also admits subscribers without an affiliation, so they become members.
+fn admit_subscribers(node: &mut Node) {
+    if !node
+        .options
+        .contains(&FormOption::new("pubsub#access_model", "whitelist"))
+    {
+        return;
+    }
+    let subscribed = node.subscriptions.iter().filter(|it| it.1 == "subscribed");
+    let mut members: BTreeSet<_> = subscribed.filter_map(|it| it.0.split('/').next()).collect();
+    for (jid, _) in &node.affiliations {
+        members.remove(jid.as_str());
+    }
+    node.affiliations.extend(
+        members
+            .into_iter()
+            .map(|it| (it.to_owned(), "member".to_owned())),
+    );
 }
 
 fn add_state(node: &mut Node, state: State, out: &mut Output<'_>) {

@@ -203,6 +203,24 @@ fn joins_ignore_row_order_and_unknown_access_is_closed() {
 }
 
 #[test]
+fn approved_subscribers_keep_their_access_to_a_whitelist_node() {
+    let rows = "INSERT INTO pubsub_node (host, node, nodeid) VALUES ('pubsub.h', 'n', 1);
+        INSERT INTO pubsub_state (nodeid, jid, affiliation, subscriptions)
+        VALUES (1, 'a@h/r', 'n', 's:1'), (1, 'b@h', 'c', 's:2'), (1, 'c@h', 'n', 'p:3');";
+    let sink = read(rows, &at_host()).unwrap();
+    let [Record::Pubsub(PubsubData::Node(node))] = &*records(&sink, "pubsub.h") else {
+        panic!("{sink:?}")
+    };
+    assert_eq!(
+        node.affiliations,
+        [
+            ("a@h".into(), "member".into()),
+            ("b@h".into(), "outcast".into())
+        ]
+    );
+}
+
+#[test]
 fn the_host_is_inferred_only_from_unambiguous_evidence() {
     let options = Options {
         hosts: vec!["one.example".into()],
