@@ -115,7 +115,9 @@ impl<'a> Batcher<'a> {
             Action::Update { records, offline } => (records, offline),
             _ => (true, true),
         };
-        let mut entity = if writes_records || writes_offline {
+        // Some records of a room depend on its messages.
+        let is_room = owner.kind == Some(OwnerKind::Room);
+        let mut entity = if writes_records || writes_offline || is_room {
             self.entities.read(index, owner, &mut Report::default())?
         } else {
             None
@@ -156,7 +158,7 @@ impl<'a> Batcher<'a> {
         }
         Ok(OwnerEnd {
             owner,
-            entity: entity.filter(|_| writes_records),
+            entity: entity.filter(|_| writes_records || is_room),
             delivered: delivered.unwrap_or_default(),
             state: Some(finished(owner, state, log.left_out)),
         })
@@ -213,7 +215,10 @@ impl<'a> Batcher<'a> {
         }
         log.add_offline(0);
         self.take_rows(owner, log);
-        if let Some((room, entity)) = room.zip(entity) {
+        if let Some((mut room, entity)) = room.zip(entity) {
+            if owner.action.keeps_records() {
+                room.skip_settings();
+            }
             let is_local = |it: &BareJid| {
                 self.owners
                     .get(it.domain())

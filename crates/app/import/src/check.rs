@@ -49,8 +49,10 @@ pub(crate) fn records(
                 .add(login.hashes());
             account(context, owner, &entity, report);
         }
-        // The settings decide which uploads are imported, so their number is part of the digest.
-        owner.records.sum = owner.records.sum.wrapping_add(entity.uploads.len() as u64);
+        // The settings decide which uploads are imported, and when they expire.
+        let uploads =
+            entity.uploads.len() as u64 * (u64::from(context.config.uploads.max_age_days) + 1);
+        owner.records.sum = owner.records.sum.wrapping_add(uploads);
         owner.usable_offline = entity.offline.len() as u64;
         if let Some(messages) = &mut messages {
             let mut log = LogBuilder::new(

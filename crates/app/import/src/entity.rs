@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use rookery_import_stream::{
     AccountData, HostData, OfflineMessage, Placed, PubsubData, ReadError, Record, Report, RoomData,
-    SortedReader, Upload, decode,
+    SortedReader, Upload, decode, parse_xml,
 };
 use rookery_muc::room::RoomImport;
+use rookery_stanza::BareJid;
 use rookery_storage::backup::RecordBackup;
 use rookery_storage::{AccountRecord, AccountRecordWrite, Roster};
 
@@ -54,6 +55,8 @@ pub(crate) struct EntityReader<'a> {
     pub(crate) records: SortedReader,
     /// The SCRAM hashes of each host's accounts.
     pub(crate) hashes: BTreeMap<String, HostHashes>,
+    /// The display names of the members of shared groups.
+    pub(crate) names: BTreeMap<BareJid, String>,
 }
 
 /// Applies writes to an empty entity.
@@ -91,6 +94,20 @@ pub(crate) fn to_backup(writes: Vec<AccountRecordWrite>) -> Vec<RecordBackup> {
 }
 
 impl<'a> Parts<'a> {
+    /// The name that ejabberd gives a shared contact: the vCard's nickname, or else its full name.
+    fn display_name(&self) -> Option<String> {
+        let card = self.account.iter().find_map(|it| match &it.data {
+            AccountData::VCard(xml) => parse_xml(xml).ok(),
+            _ => None,
+        })?;
+        let names = ["NICKNAME", "FN"]
+            .into_iter()
+            .filter_map(|it| card.child(it, card.namespace()));
+        names
+            .map(|it| it.text().into_owned())
+            .find(|it| rookery_auth::groups::is_valid_name(it))
+    }
+
     fn add(
         &mut self,
         owner: &Owner,
@@ -114,9 +131,6 @@ impl<'a> Parts<'a> {
             (Record::Host(data), Some(Host)) => self.host.push(Placed { place, data }),
             (Record::Upload(data), Some(Account | Host)) => {
                 self.uploads.push(Placed { place, data });
-            }
-            (Record::Upload(_), _) => {
-                report.omitted("uploads of accounts that do not exist", 1, &owner.jid);
             }
             (_, None) => report.omitted(
                 "records of accounts and rooms that do not exist",
@@ -148,9 +162,23 @@ impl EntityReader<'_> {
         for value in &encoded {
             parts.add(owner, decode(value)?, report);
         }
+        if owner.contents.is_in_group {
+            self.names
+                .extend(parts.display_name().map(|it| (owner.jid.clone(), it)));
+        }
+        Ok(self.convert(owner, parts, encoded.iter().map(Vec::len).sum(), report))
+    }
+
+    fn convert(
+        &self,
+        owner: &Owner,
+        mut parts: Parts<'_>,
+        bytes: usize,
+        report: &mut Report,
+    ) -> Option<Entity> {
         let (jid, config, now) = (&owner.jid, self.context.config, self.context.now);
         let (body, writes) = match owner.kind {
-            None => return Ok(None),
+            None => return None,
             Some(OwnerKind::Account) => {
                 let login = Login::read(jid, parts.login, config, report);
                 let (roster, writes) =
@@ -172,10 +200,9 @@ impl EntityReader<'_> {
             ),
             Some(OwnerKind::Host) => {
                 let hashes = self.hashes.get(jid.as_str()).cloned().unwrap_or_default();
+                let host = HostImport::convert(jid, parts.host, &hashes, config, now, report);
                 (
-                    EntityBody::Host(Box::new(HostImport::convert(
-                        jid, parts.host, &hashes, config, now, report,
-                    ))),
+                    EntityBody::Host(Box::new(host.with_names(&self.names))),
                     Vec::new(),
                 )
             }
@@ -186,12 +213,12 @@ impl EntityReader<'_> {
             .into_iter()
             .filter_map(|it| Undelivered::read(self.context, jid, it, report))
             .collect();
-        Ok(Some(Entity {
+        Some(Entity {
             body,
             writes,
             offline,
             uploads: upload::check(jid, parts.uploads, config, now, report),
-            bytes: encoded.iter().map(Vec::len).sum(),
-        }))
+            bytes,
+        })
     }
 }

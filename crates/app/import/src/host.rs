@@ -111,6 +111,14 @@ impl HostImport {
         import
     }
 
+    /// Gives the groups' members their display names.
+    pub(crate) fn with_names(mut self, names: &BTreeMap<BareJid, String>) -> Self {
+        for (member, name) in self.groups.values_mut().flat_map(|it| &mut it.members) {
+            *name = names.get(member).cloned().unwrap_or_default();
+        }
+        self
+    }
+
     fn add(&mut self, data: HostData, now: u64, report: &mut Report) -> Result<(), &'static str> {
         match data {
             HostData::Group { name, .. } if !is_valid_name(&name) => {

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use rookery_import_stream::{
-    AccountData, Message, MessageHead, Place, Placed, ReadError, Record, Report, RoomData, Sink,
-    Sorter,
+    AccountData, HostData, Message, MessageHead, Place, Placed, ReadError, Record, Report,
+    RoomData, Sink, Sorter, decode,
 };
-use rookery_stanza::Jid;
+use rookery_stanza::{BareJid, Jid};
 use serde::{Deserialize, Serialize};
 
-use crate::owners::{Contents, Owners};
+use crate::owners::{Contents, OwnerKind, Owners};
 use crate::pass::Context;
 use crate::progress::Phase;
 use crate::retention::Retention;
@@ -33,6 +33,8 @@ pub(crate) struct Intake<'a, 'b> {
     pub(crate) messages: &'a mut Sorter,
     /// `None` in a second reading, which takes only the old messages of the logs that must be written again.
     pub(crate) records: Option<&'a mut Sorter>,
+    /// These wait until it is known whether their uploaders have accounts.
+    pub(crate) uploads: Sorter,
 }
 
 pub(crate) fn is_login(data: &AccountData) -> bool {
@@ -42,17 +44,17 @@ pub(crate) fn is_login(data: &AccountData) -> bool {
     )
 }
 
-fn note(contents: &mut Contents, record: &Record, is_domain: bool) {
+fn note(contents: &mut Contents, record: &Record) {
     match record {
-        Record::Account(AccountData::RoomService(_)) => {}
+        Record::Account(AccountData::RoomService(_)) | Record::Upload(_) => {}
         Record::Account(data) => {
             contents.has_login |= is_login(data);
             contents.has_account_data = true;
         }
         Record::Room(data) => contents.has_room |= matches!(data, RoomData::Room(_)),
         Record::Pubsub(_) => contents.has_pubsub = true,
-        Record::Offline(_) | Record::Upload(_) if !is_domain => contents.has_account_data = true,
-        Record::Offline(_) | Record::Upload(_) | Record::Host(_) => contents.has_host_data = true,
+        Record::Offline(_) => contents.has_account_data = true,
+        Record::Host(_) => contents.has_host_data = true,
     }
 }
 
@@ -63,8 +65,37 @@ fn invalid_owner(report: &mut Report, name: &str, place: Place<'_>) {
     );
 }
 
-impl Sink for Intake<'_, '_> {
-    fn record(&mut self, name: &str, place: Place<'_>, data: Record) -> Result<(), ReadError> {
+impl Intake<'_, '_> {
+    /// Classifies the owners. The files of uploaders without an account go to a host, so that their links keep working.
+    pub(crate) fn finish(mut self) -> Result<(), ReadError> {
+        self.owners.classify();
+        let hosts = self
+            .owners
+            .list
+            .iter()
+            .filter(|it| it.kind == Some(OwnerKind::Host));
+        let first_host = hosts.map(|it| it.jid.clone()).min();
+        let mut uploads = std::mem::take(&mut self.uploads).finish()?.read()?;
+        while let Some(value) = uploads.next_of(0)? {
+            let (name, place, data): (&str, _, _) = decode(value)?;
+            let own = [name, name.rsplit('@').next().unwrap_or(name)]
+                .into_iter()
+                .find(|it| {
+                    self.owners.get(it).is_some_and(|it| {
+                        matches!(it.kind, Some(OwnerKind::Account | OwnerKind::Host))
+                    })
+                });
+            self.add(
+                own.or(first_host.as_ref().map(BareJid::as_str))
+                    .unwrap_or(name),
+                place,
+                data,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: &str, place: Place<'_>, data: Record) -> Result<(), ReadError> {
         let Some(records) = &mut self.records else {
             return Ok(());
         };
@@ -72,7 +103,7 @@ impl Sink for Intake<'_, '_> {
             invalid_owner(self.report, name, place);
             return Ok(());
         };
-        note(&mut owner.contents, &data, owner.jid.local().is_none());
+        note(&mut owner.contents, &data);
         let encoded = records.push(index, 0, &Placed { place, data: &data })?;
         // A record that has only moved to another line is unchanged.
         let encoded =
@@ -87,9 +118,24 @@ impl Sink for Intake<'_, '_> {
             && let Ok(subscriber) = Jid::parse(&jid)
         {
             let service = AccountData::RoomService(owner.jid.domain().to_owned());
-            self.record(subscriber.bare_str(), place, Record::Account(service))?;
+            self.add(subscriber.bare_str(), place, Record::Account(service))?;
         }
         Ok(())
+    }
+}
+
+impl Sink for Intake<'_, '_> {
+    fn record(&mut self, name: &str, place: Place<'_>, data: Record) -> Result<(), ReadError> {
+        match &data {
+            Record::Upload(_) => return self.uploads.push(0, 0, &(name, place, data)).map(drop),
+            Record::Host(HostData::GroupMember { jid, .. }) => {
+                if let Some((_, member)) = self.owners.entry(jid) {
+                    member.contents.is_in_group = true;
+                }
+            }
+            _ => {}
+        }
+        self.add(name, place, data)
     }
 
     fn message(
@@ -182,6 +228,7 @@ impl Sink for Intake<'_, '_> {
             .owners
             .indexes
             .keys()
+            .flat_map(|it| str::from_utf8(it))
             .filter(|it| is_wanted(it))
             .map(ToString::to_string)
             .collect();

@@ -26,22 +26,30 @@ pub struct Journal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OwnerState {
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) kind: OwnerKind,
     /// Identifies the installation that the owner came from.
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) source: u32,
     /// A digest of the name of the source's format.
     pub(crate) format: u16,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) is_finished: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) has_login: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) has_uploads: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) records: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) offline: u64,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) archive: Digest,
     /// The highest position in the source's archive.
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) last_order: u64,
     /// The sort key of the last message in the store.
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) last_key: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) left_out: LeftOut,

@@ -10,6 +10,7 @@
 mod account;
 mod batching;
 mod check;
+mod conclusion;
 mod entity;
 mod error;
 pub mod export;

@@ -7,6 +7,7 @@ use rookery_config::RookeryConfig;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::MessageLogSize;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::journal::OwnerState;
 use crate::plan::Action;
@@ -37,6 +38,7 @@ pub(crate) struct Contents {
     pub(crate) has_pubsub: bool,
     pub(crate) has_host_data: bool,
     pub(crate) has_damage: bool,
+    pub(crate) is_in_group: bool,
 }
 
 /// An owner's archive in the source.
@@ -82,7 +84,8 @@ pub(crate) struct Owners<'a> {
     now: u64,
     pub(crate) list: Vec<Owner>,
     /// By prepared JID, and by any other spelling in the source.
-    pub(crate) indexes: HashMap<Box<str>, usize>,
+    /// Inline keys save each message a cache miss.
+    pub(crate) indexes: HashMap<SmallVec<[u8; 40]>, usize>,
     domains: BTreeMap<String, Domain>,
 }
 
@@ -181,7 +184,7 @@ impl<'a> Owners<'a> {
 
     /// Finds or adds an owner, and returns it with its index; `None` if the name is no bare JID.
     pub(crate) fn entry(&mut self, name: &str) -> Option<(u64, &mut Owner)> {
-        let index = match self.indexes.get(name) {
+        let index = match self.indexes.get(name.as_bytes()) {
             Some(index) => *index,
             None => self.add(name)?,
         };
@@ -192,10 +195,10 @@ impl<'a> Owners<'a> {
         let jid = BareJid::parse(name).ok()?;
         let index = *self
             .indexes
-            .entry(jid.as_str().into())
+            .entry(jid.as_str().as_bytes().into())
             .or_insert(self.list.len());
         if name != jid.as_str() {
-            self.indexes.insert(name.into(), index);
+            self.indexes.insert(name.as_bytes().into(), index);
         }
         if index == self.list.len() {
             let domain = self
@@ -221,7 +224,7 @@ impl<'a> Owners<'a> {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Owner> {
-        self.list.get(*self.indexes.get(name)?)
+        self.list.get(*self.indexes.get(name.as_bytes())?)
     }
 
     pub(crate) fn retention(&self, owner: &Owner) -> Retention {

@@ -18,10 +18,12 @@ use tokio::sync::mpsc;
 use twox_hash::XxHash3_64;
 
 use crate::batching::{Batch, Batcher, weight};
+use crate::conclusion::conclude;
 use crate::entity::EntityReader;
 use crate::intake::Intake;
-use crate::owners::{Digest, OwnerKind, Owners};
+use crate::owners::{Digest, Owners};
 use crate::plan::{self, Action, Origin};
+use crate::survey::Survey;
 use crate::writer::{Writer, Written};
 use crate::{ImportError, Journal, Outcome, Phase, Progress, check, survey};
 
@@ -111,6 +113,7 @@ impl<'a> Import<'a> {
             context: &context,
             records: records.read()?,
             hashes: BTreeMap::new(),
+            names: BTreeMap::new(),
         };
         check::records(
             &mut entities,
@@ -135,13 +138,15 @@ impl<'a> Import<'a> {
             context: &context,
             records: records.read()?,
             hashes: BTreeMap::new(),
+            names: BTreeMap::new(),
         };
-        check::records(&mut entities, None, &mut owners, &mut outcome.report)?;
-        target
-            .runtime
-            .block_on(survey::read(target, &mut owners, |it| {
-                it.kind.is_some() || it.state.is_some()
-            }))?;
+        let survey = Survey::of(&owners, |it| it.kind.is_some() || it.state.is_some());
+        let (survey, checked) = in_parallel(
+            || target.runtime.block_on(survey.read(target)),
+            || check::records(&mut entities, None, &mut owners, &mut outcome.report),
+        );
+        checked?;
+        survey?.apply(&mut owners);
         forget_if_emptied(target.journal, &mut owners)?;
         let origin = Origin::find(&owners, (derive(&[], self.format) >> 48) as u16);
         plan::decide(&mut owners, origin, options, outcome)?;
@@ -209,14 +214,16 @@ impl<'a> Import<'a> {
         report: &mut Report,
     ) -> Result<(Sorted, Sorter), ImportError> {
         let (mut records, mut messages) = (Sorter::default(), Sorter::default());
-        (self.read)(&mut Intake {
+        let mut intake = Intake {
             context,
             owners,
             report,
             messages: &mut messages,
             records: Some(&mut records),
-        })?;
-        owners.classify();
+            uploads: Sorter::default(),
+        };
+        (self.read)(&mut intake)?;
+        intake.finish()?;
         if owners.list.iter().all(|it| it.kind.is_none()) {
             return Err(ImportError::Refused(
                 "the source has no accounts, rooms or pubsub nodes".to_owned(),
@@ -247,6 +254,7 @@ impl<'a> Import<'a> {
                 report: &mut again,
                 messages,
                 records: None,
+                uploads: Sorter::default(),
             })?;
         }
         if again.is_incomplete && !report.is_incomplete {
@@ -317,68 +325,24 @@ fn write(
         batch: Batch::default(),
         output,
     };
-    std::thread::scope(|scope| {
-        let converter = scope.spawn(|| batcher.run(&mut outcome.report));
-        let written = target
-            .runtime
-            .block_on(Writer::new(context, target).run(batches));
-        let converted = converter
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        written.and_then(|written| converted.map(|()| written))
-    })
+    let (converted, written) = in_parallel(
+        || batcher.run(&mut outcome.report),
+        || {
+            target
+                .runtime
+                .block_on(Writer::new(context, target).run(batches))
+        },
+    );
+    written.and_then(|written| converted.map(|()| written))
 }
 
-/// Counts the changes, and reads the changed owners back from the store.
-fn conclude(
-    target: ImportTarget<'_>,
-    owners: &mut Owners<'_>,
-    written: Written,
-    outcome: &mut Outcome,
-) -> Result<(), ImportError> {
-    outcome.changes.messages = written.messages;
-    outcome.report.absorb_damage(written.report);
-    for owner in owners
-        .list
-        .iter()
-        .filter(|it| it.kind != Some(OwnerKind::Host))
-    {
-        match owner.action {
-            Action::Write if !owner.exists => outcome.changes.created += 1,
-            Action::Write | Action::Update { .. } => outcome.changes.updated += 1,
-            Action::Delete => outcome.changes.deleted += 1,
-            Action::Unchanged => outcome.changes.unchanged += 1,
-            Action::None | Action::Conflict(_) => {}
-        }
-    }
-    let mut expected = Vec::new();
-    for (jid, state) in written.states {
-        let Some((index, owner)) = owners.entry(jid.as_str()) else {
-            continue;
-        };
-        let earlier = owner.state.take().filter(|_| !owner.action.rewrites_log());
-        // Retention may have removed messages of the earlier pass.
-        let removed = earlier.map_or(0, |it| it.archived().saturating_sub(owner.stored.archived));
-        if owner.has_log() {
-            expected.push((index, state.archived().saturating_sub(removed)));
-        }
-        owner.state = Some(state);
-    }
-    target
-        .runtime
-        .block_on(survey::read(target, owners, |it| it.action.is_change()))?;
-    for (index, archived) in expected {
-        let owner = usize::try_from(index)
-            .ok()
-            .and_then(|it| owners.list.get(it));
-        if let Some(owner) = owner.filter(|it| !it.exists || it.stored.archived < archived) {
-            outcome.different += 1;
-            outcome.report.warn(format!(
-                "{} is missing from the store, or has fewer than {archived} messages",
-                owner.jid
-            ));
-        }
-    }
-    survey::compare(owners, outcome);
-    Ok(())
+fn in_parallel<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let (one, other) = (scope.spawn(one), other());
+        (
+            one.join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            other,
+        )
+    })
 }

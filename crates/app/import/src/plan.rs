@@ -35,6 +35,10 @@ impl Action {
         self == Self::Write
     }
 
+    pub(crate) fn keeps_records(self) -> bool {
+        matches!(self, Self::Update { records: false, .. })
+    }
+
     pub(crate) fn is_change(self) -> bool {
         matches!(self, Self::Update { .. } | Self::Write | Self::Delete)
     }
@@ -158,8 +162,7 @@ fn change(owner: &Owner, state: &OwnerState, retention_days: u64) -> Action {
         owner.archive.new.count > 0,
         owner.offline.sum != state.offline,
     );
-    // A room's records depend on its messages.
-    let records = owner.records.sum != state.records || has_grown && state.kind == OwnerKind::Room;
+    let records = owner.records.sum != state.records;
     if has_grown || records || offline {
         Action::Update { records, offline }
     } else {

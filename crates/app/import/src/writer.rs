@@ -9,12 +9,16 @@ use rookery_import_stream::Report;
 use rookery_muc::room::RoomImport;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::AccountBackup;
-use rookery_storage::{EntityCreateOutcome, Roster, StoreError, StoredEntityKind};
+use rookery_storage::{
+    AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome, Roster, ScramCredentials,
+    StoreError, StoredEntityKind, WriteFencingToken,
+};
 use tokio::sync::mpsc;
 
 use crate::batching::{Batch, OwnerEnd};
 use crate::entity::{EntityBody, to_backup};
 use crate::journal::OwnerState;
+use crate::login::Login;
 use crate::owners::{Owner, OwnerKind};
 use crate::pass::Context;
 use crate::plan::Action;
@@ -166,19 +170,18 @@ impl<'a> Writer<'a> {
         let mut writes = entity.writes;
         let (kind, roster) = match entity.body {
             EntityBody::Account(login, roster) => {
-                let (config, now) = (Arc::clone(&self.config), self.context.now);
-                let (credentials, records) = if login.needs_hashing() {
-                    let hashed = self
-                        .target
-                        .runtime
-                        .spawn_blocking(move || login.finish(&config, now))
-                        .await;
-                    hashed.map_err(|error| StoreError::Unavailable(error.to_string()))??
-                } else {
-                    login.finish(&config, now)?
-                };
+                let (credentials, records) = self.credentials(*login).await?;
                 writes.extend(records);
                 (StoredEntityKind::Account(credentials), roster)
+            }
+            EntityBody::Room(_) if end.owner.action.keeps_records() => {
+                let update = AccountRecordUpdate {
+                    account: jid.clone(),
+                    writes,
+                    limit: u64::MAX,
+                };
+                store.update_data(update, WriteFencingToken::NONE).await?;
+                return Ok(None);
             }
             EntityBody::Room(_) => {
                 if is_update {
@@ -201,6 +204,23 @@ impl<'a> Writer<'a> {
             roster,
             data: to_backup(writes),
         }))
+    }
+
+    async fn credentials(
+        &self,
+        login: Login,
+    ) -> Result<(ScramCredentials, Vec<AccountRecordWrite>), StoreError> {
+        let (config, now) = (Arc::clone(&self.config), self.context.now);
+        if !login.needs_hashing() {
+            return login.finish(&config, now);
+        }
+        let hashed = self
+            .target
+            .runtime
+            .spawn_blocking(move || login.finish(&config, now));
+        hashed
+            .await
+            .map_err(|error| StoreError::Unavailable(error.to_string()))?
     }
 
     async fn write_uploads(&self, end: &mut OwnerEnd<'_>) -> Result<(), StoreError> {

@@ -32,6 +32,17 @@ pub(crate) const KIND: &str = "vcard";
 /// The PEP node of the nickname (XEP-0172).
 const NICK: &str = "http://jabber.org/protocol/nick";
 
+/// Marks a stored vCard whose photo was public on the server that it came from, although its PEP avatar was not.
+pub(crate) const PUBLIC_PHOTO: &str = "imported-public-photo";
+
+/// Drops the photo that older versions and imports store inside a vCard, because the PEP avatar and its access win. A
+/// [`PUBLIC_PHOTO`] stays until the avatar changes.
+fn drop_own_photo(vcard: &mut Element, avatar: Option<&PhotoHash>) {
+    if vcard.remove_attribute(PUBLIC_PHOTO).is_none() || PhotoHash::of(vcard).as_ref() != avatar {
+        vcard.retain_children(|it| it.child("BINVAL", NAMESPACE).is_none() || it.name() != "PHOTO");
+    }
+}
+
 /// `[features.vcard]`: user profiles (XEP-0054), including the photo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -110,6 +121,7 @@ impl VCardFeature {
         let sees_directory = context.host.has_directory
             && (relation != SenderRelationToAccount::Stranger
                 || context.from.domain() == account.domain());
+        let current = context.account.feature_state.get::<PhotoHash>().cloned();
         let read = async move {
             let avatar = if sees_avatar {
                 avatar_conversion::photo(&records, &account).await?
@@ -132,10 +144,7 @@ impl VCardFeature {
             }
             let mut vcard = vcard.unwrap_or_else(empty);
             if has_avatar_node {
-                // Older server versions stored the photo inside the vCard. Drop that copy: the PEP avatar wins.
-                vcard.retain_children(|child| {
-                    child.child("BINVAL", NAMESPACE).is_none() || child.name() != "PHOTO"
-                });
+                drop_own_photo(&mut vcard, current.as_ref());
             }
             if let Some(photo) = avatar {
                 vcard.retain_children(|child| !child.is("PHOTO", NAMESPACE));

@@ -94,6 +94,7 @@ pub(crate) fn execute(
         configuration::load(file)?.config,
         arguments.source.clone().unwrap_or_default(),
     );
+    DataDirectory::switch_to_owner(&config.data_dir)?;
     let source = Source::open(&source::with_password(
         &path,
         arguments.source_password.as_deref(),
@@ -201,7 +202,7 @@ fn translate_config(file: &Path, format: OutputFormat) -> Result<(), CliError> {
         return format.print_result("", &json!({ "answer": "config", "toml": translation.toml, "unmatched": translation.unmatched }));
     }
     for line in &translation.unmatched {
-        output::print_error(&format!("no counterpart: {line}"));
+        output::print_error(&format!("review: {line}"));
     }
     output::print_document(&translation.toml)
 }

@@ -1,7 +1,7 @@
 //! Later passes, interruptions, conflicts and limits.
 
 use proptest::prelude::*;
-use rookery_import_stream::Contact;
+use rookery_import_stream::{Contact, Upload};
 use rookery_storage::AccountStore;
 
 use super::*;
@@ -270,4 +270,24 @@ fn the_state_file_survives_a_cut_and_is_never_another_file() {
     new.refuses(&old, "not a state file");
     let _lock = Journal::open(&path).unwrap();
     new.refuses(&old, "another import");
+}
+
+#[test]
+fn an_upload_without_an_account_is_kept_and_makes_none() {
+    let (mut old, new) = (three_users(), NewServer::new());
+    for (slot, name) in ["gone@old.example", "far@far.example"]
+        .into_iter()
+        .enumerate()
+    {
+        old.account(name).records = vec![Record::Upload(Upload {
+            url_path: format!("{slot}/file"),
+            time: RECENTLY,
+            ..Upload::default()
+        })];
+    }
+    let counts = new.import(&old).unwrap().report.counts;
+    assert_eq!(
+        ["uploads", "accounts", "hosts"].map(|it| counts[it]),
+        [2, 3, 1]
+    );
 }

@@ -158,6 +158,12 @@ fn a_later_pass_keeps_the_authors_and_moves_the_subscriptions() {
         post(&mut old, author, "Nick", "");
         new.import(&old).unwrap();
     }
+    old.account(ROOM).records.push(Record::Room(RoomData::VCard(
+        "<vCard xmlns='vcard-temp'/>".to_owned(),
+    )));
+    let before = records(&new, ROOM, FollowerRecord::KIND);
+    new.import(&old).unwrap();
+    assert_eq!(records(&new, ROOM, FollowerRecord::KIND), before);
     assert_eq!(records(&new, ROOM, "correspondent").len(), 2);
     assert_eq!(records(&new, "b@old.example", "room_service").len(), 1);
     let follower = FollowerRecord::from_record(&records(&new, ROOM, FollowerRecord::KIND)[0].value);

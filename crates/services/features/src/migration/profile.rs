@@ -51,9 +51,10 @@ pub(super) fn import_vcard(
             );
             remove_photo(&mut card);
         }
-        // Beside restricted nodes, the photo stays: it tells an export that this image has been public.
         if pep.has(METADATA) && is_avatar_public(pep) {
             remove_photo(&mut card);
+        } else if pep.has(METADATA) {
+            card.set_attribute(vcard::PUBLIC_PHOTO, "");
         }
     }
     // The limit does not apply to a photo that is already stored.
@@ -91,6 +92,7 @@ pub(super) fn export_vcard(
     report: &mut Report,
 ) -> Option<Element> {
     let mut card = card.unwrap_or_else(vcard::empty);
+    card.remove_attribute(vcard::PUBLIC_PHOTO);
     let photo = PhotoHash::of(&card);
     if pep.is_restricted(vcard4::NODE) {
         report.omitted(

@@ -152,7 +152,16 @@ fn a_photo_is_served_and_announced_from_any_store() {
         (Vec::new(), avatar("open")),
     ] {
         let (host, _) = imported(data, pubsub);
-        assert_eq!(get(&host, VCARD, Own).matches("YWJj").count(), 1);
+        for relation in [Own, Stranger] {
+            let card = get(&host, VCARD, relation);
+            assert_eq!(
+                (
+                    card.matches("YWJj").count(),
+                    card.contains(vcard::PUBLIC_PHOTO)
+                ),
+                (1, false)
+            );
+        }
         assert_eq!(exported(&host, vcard::NAMESPACE).matches("YWJj").count(), 1);
         assert!(xml_text(&host.outbound("<presence/>").1.to_element().unwrap()).contains(HASH));
     }

@@ -271,6 +271,11 @@ impl RoomImport {
         (!is_verifiable || is_sent_by(message, &self.room.occupant_id(&account))).then_some(account)
     }
 
+    /// Leaves the records that do not depend on the messages out of [`Self::finish`].
+    pub fn skip_settings(&mut self) {
+        self.step.records.clear();
+    }
+
     /// Returns the room's records. Subscriptions begin after the sort key `end`: the subscribers' own archives and offline
     /// messages have what came before.
     pub fn finish(

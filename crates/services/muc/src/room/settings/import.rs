@@ -41,6 +41,9 @@ impl RoomSettings {
                 room,
             );
         }
+        // On ejabberd and Prosody, any user who may join an open room can read its archive.
+        settings.visibility.is_logged =
+            !settings.access.is_members_only && settings.access.password.is_none();
         settings
     }
 
