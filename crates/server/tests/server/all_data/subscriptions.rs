@@ -19,7 +19,7 @@ pub(super) async fn add(server: &Server) {
     alice.log_out().await;
 }
 
-/// Checks that Frank continues at his position.
+/// Checks that delivery to the subscriber continues at the stored position.
 pub(super) async fn check(server: &Server) {
     let mut frank = Device::online(server, "frank", "app").await;
     assert_eq!(body(&frank.take(&[ROOM]).await), "unconfirmed");

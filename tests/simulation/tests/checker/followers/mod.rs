@@ -42,7 +42,7 @@ struct TrackedFollower {
     phone: PhoneState,
     /// The messages of others that were sent since the user went offline, each with whether the phone was following.
     sent_while_offline: BTreeMap<u64, bool>,
-    /// Those of them that were sent before a session had reported the loss of its connection.
+    /// The subset of `sent_while_offline` that was sent before a session reported the loss of its connection.
     may_seem_connected: BTreeSet<u64>,
     pushed: BTreeSet<u64>,
 }
