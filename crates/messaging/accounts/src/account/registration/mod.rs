@@ -50,6 +50,7 @@ impl Account {
         let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;
         message.room_positions = self.saved_room_positions(id);
+        message.room_confirmations = self.saved_room_confirmations();
         let state = message.to_record();
         Some((
             state.into(),
@@ -189,6 +190,7 @@ impl Account {
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
         let of_account = std::mem::take(&mut message.of_account);
         self.restore_room_positions(id, std::mem::take(&mut message.room_positions));
+        self.restore_room_confirmations(&message.room_confirmations);
         let presence = message.presence.take();
         let presence = presence.as_ref().map(session::presence).transpose();
         let presence = presence.map_err(corrupt)?;

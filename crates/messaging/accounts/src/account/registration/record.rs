@@ -80,6 +80,9 @@ pub(super) struct AccountSessionRecord {
     /// The sort key of the last message that the session was sent, by the key of a subscribed room.
     #[prost(btree_map = "fixed64, uint64", tag = "25")]
     pub(super) room_positions: BTreeMap<u64, u64>,
+    /// The account's positions that are not stored yet, by the key of a subscribed room.
+    #[prost(btree_map = "fixed64, uint64", tag = "26")]
+    pub(super) room_confirmations: BTreeMap<u64, u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -284,6 +287,7 @@ mod tests {
             after: None,
             last_unavailable: None,
             room_positions: [].into(),
+            room_confirmations: [].into(),
             credential_version: None,
             detached_at: None,
             is_internal: false,

@@ -62,6 +62,7 @@ pub(super) fn write(
         after: session.after.map(MessageLogIdRecord::from),
         last_unavailable: None,
         room_positions: [].into(),
+        room_confirmations: [].into(),
         credential_version: session.credential_version,
         detached_at: session.detached_at,
         is_internal: session.credential_version.is_none(),

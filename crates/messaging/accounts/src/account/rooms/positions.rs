@@ -184,7 +184,7 @@ impl RoomPositions {
     }
 
     /// Moves the account's position, and leaves the sessions where they are.
-    fn raise_confirmed(&mut self, room: u64, order: u64) {
+    pub(super) fn raise_confirmed(&mut self, room: u64, order: u64) {
         let position = self.rooms.entry(room).or_default();
         for feed in self.feeds.values_mut().filter(|_| self.listed.is_some()) {
             feed.sent.entry(room).or_insert(position.confirmed);
@@ -208,6 +208,14 @@ impl RoomPositions {
                 .is_none_or(|it| it.stored != *order || it.confirmed != *order)
         });
         sent
+    }
+
+    /// The account's positions that another home may not find in the store.
+    pub(super) fn unstored_confirmations(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.rooms
+            .iter()
+            .filter(|(_, it)| self.has_failed_write || it.confirmed != it.stored)
+            .map(|(room, it)| (*room, it.confirmed))
     }
 
     /// The rooms and positions for a session's next page.

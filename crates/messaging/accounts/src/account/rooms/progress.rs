@@ -8,7 +8,7 @@ use rookery_extension::RoomServices;
 use rookery_stanza::StoredMessageId;
 
 use super::feed::can_be_fed;
-use super::positions::ReadState;
+use super::positions::{ReadState, RoomPositions};
 use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
@@ -75,6 +75,24 @@ impl Account {
     ) {
         for (room, order) in sent {
             self.feed_of(session).advance(room, order);
+        }
+    }
+
+    pub(in crate::account) fn saved_room_confirmations(&self) -> BTreeMap<u64, u64> {
+        let rooms = self.rooms.as_deref().into_iter();
+        rooms
+            .flat_map(RoomPositions::unstored_confirmations)
+            .collect()
+    }
+
+    pub(in crate::account) fn restore_room_confirmations(
+        &mut self,
+        confirmed: &BTreeMap<u64, u64>,
+    ) {
+        for (room, order) in confirmed {
+            self.rooms
+                .get_or_insert_default()
+                .raise_confirmed(*room, *order);
         }
     }
 
