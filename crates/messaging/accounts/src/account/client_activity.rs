@@ -102,11 +102,15 @@ impl Account {
             ClientState::Active => session.attention.record_activity(cx),
             ClientState::Inactive => session.attention.reports_state = true,
         }
+        let has_resumed = session.detached || session.suspended;
         (session.detached, session.client_state) = (false, state);
         session.detached_at = None;
         (session.suspended, session.is_resuming) = (false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
+        if has_resumed {
+            self.start_rooms_timer(step);
+        }
     }
 
     /// Notes that a session has resumed, although its report is still queued, so that no new session inherits its

@@ -27,7 +27,7 @@ pub(in crate::account) struct RoomPositions {
     /// The number of rooms when the stored positions were last read; `None` before that.
     pub(super) listed: Option<usize>,
     pub(super) read_state: ReadState,
-    pub(super) has_timer: bool,
+    pub(super) timer: TimerState,
     pub(super) has_failed_write: bool,
     /// The messages for which a push notification was due since a client last confirmed one.
     pub(in crate::account) unread: u64,
@@ -40,6 +40,15 @@ pub(super) enum ReadState {
     Reading(SessionId),
     /// The last read failed, and the timer starts the next.
     Paused,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum TimerState {
+    #[default]
+    Stopped,
+    Running,
+    /// The timer runs only because an occupant's messages are too recent to count as confirmed.
+    AwaitingOccupant,
 }
 
 /// Sort keys in one room's log.
@@ -181,6 +190,15 @@ impl RoomPositions {
         for (room, order) in sent {
             self.raise_confirmed(room, order.min(limit(room)));
         }
+    }
+
+    /// The rooms in which a session has passed a message beyond both this sort key and the account's position.
+    pub(super) fn unconfirmed_after(&self, session: SessionId, order: u64) -> BTreeSet<u64> {
+        let confirmed = |room| self.rooms.get(room).map_or(0, |it| it.confirmed);
+        let sent = self.feeds.get(&session).into_iter().flat_map(|it| &it.sent);
+        sent.filter(|&(room, sent)| *sent > order.max(confirmed(room)))
+            .map(|(room, _)| *room)
+            .collect()
     }
 
     /// Moves the account's position, and leaves the sessions where they are.

@@ -8,7 +8,7 @@ use rookery_extension::RoomServices;
 use rookery_stanza::StoredMessageId;
 
 use super::feed::can_be_fed;
-use super::positions::{ReadState, RoomPositions};
+use super::positions::{ReadState, RoomPositions, TimerState};
 use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
@@ -122,7 +122,7 @@ impl Account {
 
     pub(in crate::account) fn start_rooms_timer(&mut self, step: &mut AccountInputOutcome) {
         if let Some(rooms) = &mut self.rooms
-            && !std::mem::replace(&mut rooms.has_timer, true)
+            && std::mem::replace(&mut rooms.timer, TimerState::Running) == TimerState::Stopped
         {
             step.effects.push(AccountEffect::StartRoomsTimer);
         }
@@ -134,7 +134,7 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         if let Some(rooms) = &mut self.rooms {
-            rooms.has_timer = false;
+            let is_quiet = std::mem::take(&mut rooms.timer) == TimerState::AwaitingOccupant;
             let settled = StoredMessageId::order_at(now.saturating_sub(OCCUPANT_CONFIRMATION_MS));
             for session in self.sessions.iter().filter(|it| can_be_fed(it)) {
                 let joined: BTreeSet<_> = session
@@ -142,8 +142,23 @@ impl Account {
                     .iter()
                     .map(|it| room_key(&it.bare()))
                     .collect();
-                let limit = |room| joined.get(&room).map_or(u64::MAX, |_| settled);
-                rooms.confirm_skipped(session.key.id, limit);
+                let recent = rooms.unconfirmed_after(session.key.id, settled);
+                rooms.confirm_skipped(session.key.id, |room| {
+                    if !joined.contains(&room) {
+                        u64::MAX
+                    } else if is_quiet && recent.contains(&room) {
+                        // Wait for the room's last message, to avoid a write at every expiry.
+                        0
+                    } else {
+                        settled
+                    }
+                });
+                if !recent.is_disjoint(&joined) {
+                    rooms.timer = TimerState::AwaitingOccupant;
+                }
+            }
+            if rooms.timer == TimerState::AwaitingOccupant {
+                step.effects.push(AccountEffect::StartRoomsTimer);
             }
             if rooms.read_state == ReadState::Paused {
                 rooms.read_state = ReadState::Idle;
