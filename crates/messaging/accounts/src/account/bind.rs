@@ -233,6 +233,8 @@ impl Account {
         if let Some(session) = &mut ended {
             returned.extend(session.take_undelivered());
             self.settle_room_positions(session, &returned);
+            let deferred = std::mem::take(&mut session.deferred_pushes);
+            self.send_deferred_pushes(deferred, &returned, cx, step);
             self.wake_for_returned(session, &returned, cx, step);
             self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);

@@ -32,6 +32,8 @@ impl Account {
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
 
+        let deferred = std::mem::take(&mut session.deferred_pushes);
+        self.send_deferred_pushes(deferred, &waiting, cx, step);
         self.take_room_messages(&mut waiting, was_connected, cx, step);
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.recovery.row();

@@ -179,6 +179,7 @@ impl Account {
     ) {
         let is_available = stanza.kind == StanzaType::Presence(PresenceType::Available);
         if let Some(session) = self.sessions.get_mut(session) {
+            session.deferred_pushes.remove(to);
             if !is_available {
                 session.remove_directed_recipient(to);
             } else if !session.add_directed_recipient(to) {

@@ -10,6 +10,7 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaType, StoredMessageId};
 
 use super::effect::{AccountEffect, AccountEffects};
+use super::rooms::DeferredPushes;
 use super::session_state::{ClientActivityState, ClientUnackedMessageIds, SessionBacklog};
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
@@ -78,6 +79,8 @@ pub(crate) struct AccountSession {
     pub(super) unconfirmed: ClientUnackedMessageIds,
     /// Stored messages that the session has yet to receive from the message log.
     pub(super) backlog: Option<Box<SessionBacklog>>,
+    /// Room messages that caused no push notification because the session seemed connected.
+    pub(super) deferred_pushes: DeferredPushes,
 }
 
 /// Deliveries for a closing session, which are rerouted once it has unbound.
@@ -141,6 +144,7 @@ impl AccountSession {
             after: None,
             unconfirmed: ClientUnackedMessageIds::default(),
             backlog: None,
+            deferred_pushes: DeferredPushes::default(),
         }
     }
 

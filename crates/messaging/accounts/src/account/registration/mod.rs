@@ -51,6 +51,7 @@ impl Account {
         message.last_unavailable = self.last_unavailable;
         message.room_positions = self.saved_room_positions(id);
         message.room_confirmations = self.saved_room_confirmations();
+        message.deferred_pushes = session::write_pushes(self.saved_pushes(session));
         let state = message.to_record();
         Some((
             state.into(),

@@ -83,6 +83,17 @@ pub(super) struct AccountSessionRecord {
     /// The account's positions that are not stored yet, by the key of a subscribed room.
     #[prost(btree_map = "fixed64, uint64", tag = "26")]
     pub(super) room_confirmations: BTreeMap<u64, u64>,
+    /// The room messages that need a push notification if the session turns out to be disconnected.
+    #[prost(message, repeated, tag = "27")]
+    pub(super) deferred_pushes: Vec<DeferredPushRecord>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct DeferredPushRecord {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) xml: Vec<u8>,
+    #[prost(string, optional, tag = "2")]
+    pub(super) nick: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -287,6 +298,7 @@ mod tests {
             after: None,
             last_unavailable: None,
             room_positions: [].into(),
+            deferred_pushes: Vec::new(),
             room_confirmations: [].into(),
             credential_version: None,
             detached_at: None,

@@ -10,10 +10,11 @@ use rookery_stanza::{ClientId, Jid, Stanza, StoredMessageId};
 use rookery_storage::record::RecordDecodeError;
 
 use super::record::{
-    AccountSessionRecord, BacklogRecord, FeatureStateRecord, MessageLogIdRecord,
-    PendingIqQueryRecord, PresenceRecord, UnstoredMessageRecord,
+    AccountSessionRecord, BacklogRecord, DeferredPushRecord, FeatureStateRecord,
+    MessageLogIdRecord, PendingIqQueryRecord, PresenceRecord, UnstoredMessageRecord,
 };
 use crate::account::durable;
+use crate::account::rooms::DeferredPush;
 use crate::account::session::AccountSession;
 use crate::account::session_state::{SessionBacklog, UnstoredMessageQueue};
 
@@ -62,6 +63,7 @@ pub(super) fn write(
         after: session.after.map(MessageLogIdRecord::from),
         last_unavailable: None,
         room_positions: [].into(),
+        deferred_pushes: Vec::new(),
         room_confirmations: [].into(),
         credential_version: session.credential_version,
         detached_at: session.detached_at,
@@ -97,6 +99,10 @@ pub(super) fn read(
             .features()
             .record_query(question.id.into(), question.tag);
     }
+    for DeferredPushRecord { xml, nick } in message.deferred_pushes {
+        let message = stanza(xml)?;
+        session.deferred_pushes.add(DeferredPush { message, nick });
+    }
     let backlog = message.backlog.map(read_backlog).transpose()?;
     session.backlog = backlog.map(Box::new);
     Ok((session, message.kept))
@@ -105,6 +111,14 @@ pub(super) fn read(
 /// Decodes a session's last broadcast presence and its priority.
 pub(super) fn presence(message: &PresenceRecord) -> Result<(Stanza, i8), RecordDecodeError> {
     Ok((stanza(message.xml.clone())?, priority(message.priority)?))
+}
+
+pub(super) fn write_pushes(pushes: Vec<DeferredPush>) -> Vec<DeferredPushRecord> {
+    let record = |push: DeferredPush| DeferredPushRecord {
+        xml: durable::write(&push.message),
+        nick: push.nick,
+    };
+    pushes.into_iter().map(record).collect()
 }
 
 fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {

@@ -1,5 +1,6 @@
 //! The account's side of room followers (`docs/architecture/followers.md`). This file handles a room's updates.
 
+mod deferred_push;
 mod feed;
 mod phones;
 mod positions;
@@ -19,6 +20,7 @@ use super::events::MessageArrival;
 use super::session::AccountSession;
 use super::{Account, AccountExistence, AccountInputContext};
 use crate::labels::RoutingOutcome;
+pub(super) use deferred_push::{DeferredPush, DeferredPushes};
 pub(super) use positions::RoomPositions;
 
 /// A parsed update, whose stanzas are addressed to its recipient.

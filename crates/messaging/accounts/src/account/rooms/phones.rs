@@ -18,11 +18,14 @@ impl Account {
     }
 
     pub(in crate::account) fn unfollow_on_all_phones(
-        &self,
+        &mut self,
         room: &Jid,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        for session in self.sessions.iter_mut() {
+            session.deferred_pushes.remove(room);
+        }
         if cx.env.services.has_rooms(room.domain()) {
             step.next_effects()
                 .route(follow_request(self.jid.as_jid(), &room.bare(), false));

@@ -67,6 +67,9 @@ impl Account {
                 && self.still_passes_filters(it, cx)
         };
         let messages: Vec<_> = update.stanzas.iter().filter(is_due).collect();
+        if let Some(last) = messages.last() {
+            self.defer_wake(phone, last, update.header.nick.as_deref());
+        }
         self.push_room_messages(&messages, &update.header, messages.len() as u64, cx, step);
     }
 
@@ -213,7 +216,7 @@ impl Account {
             && self.is_unseen_in_room(message, cx)
     }
 
-    fn push_missed(
+    pub(super) fn push_missed(
         &mut self,
         messages: &[Stanza],
         nick: Option<String>,
@@ -228,7 +231,7 @@ impl Account {
         self.push_room_messages(&messages, &header, messages.len() as u64, cx, step);
     }
 
-    fn has_active_reader(&self, cx: &AccountInputContext<'_>) -> bool {
+    pub(super) fn has_active_reader(&self, cx: &AccountInputContext<'_>) -> bool {
         self.sessions
             .iter()
             .any(|it| can_be_fed(it) && it.is_attended(cx))
