@@ -147,7 +147,7 @@ impl Simulator {
         }
     }
 
-    pub(super) fn acknowledge(&mut self, at: usize) -> bool {
+    pub(crate) fn acknowledge(&mut self, at: usize) -> bool {
         self.writer(at)
             .is_some_and(|(client, mut to_server)| client.acknowledge(&mut to_server))
     }

@@ -12,6 +12,7 @@ use rookery_xml::Element;
 use super::{ACCOUNTS, Simulator, account};
 use crate::checker::{Follower, MembershipChange, PHONE};
 use crate::client::AckPolicy;
+use crate::hazard::Hazard;
 use crate::node::{REMOTE_USER, RESUME_TIMEOUT, rooms};
 use crate::stanzas;
 
@@ -51,7 +52,7 @@ impl Simulator {
     }
 
     /// The owner joins all rooms but the first, so that one room is often empty.
-    async fn create_followed_rooms(&mut self) {
+    pub(crate) async fn create_followed_rooms(&mut self) {
         self.sleep(Duration::from_secs(1)).await;
         let (node, owner) = (&self.nodes[0], Jid::parse(REMOTE_USER).unwrap());
         let form = DataForm::of_kind(
@@ -119,6 +120,11 @@ impl Simulator {
             };
             return self.change(Sender::Client(at), &follower, change);
         }
+        self.send_phone_presence(&follower, leaves);
+    }
+
+    fn send_phone_presence(&mut self, follower: &Follower, leaves: bool) {
+        let nick = follower.account.local().unwrap();
         let phone = follower.account.with_resource(PHONE).unwrap();
         let at = self.clients.iter().position(|it| it.jid == phone).unwrap();
         let is_online = self.clients[at].is_online() && self.links[at].is_some();
@@ -128,7 +134,7 @@ impl Simulator {
         let presence = match self
             .context
             .checker()
-            .next_phone_presence(&follower, stream.id, leaves)
+            .next_phone_presence(follower, stream.id, leaves)
         {
             Some(PresenceType::Available) => stanzas::join(&follower.room, &phone),
             Some(kind) => Stanza::presence(kind),
@@ -199,7 +205,7 @@ impl Simulator {
     }
 
     /// Ends the faults and lets detached sessions expire. Checks the followers before and after one more message.
-    async fn end_round(&mut self) {
+    pub(crate) async fn end_round(&mut self) {
         self.report_delays(Duration::ZERO);
         self.context.stop_failing();
         self.sleep(self.context.outage_left()).await;
@@ -244,6 +250,44 @@ impl Simulator {
         } else if !self.planned.is_empty() || !context.outage_left().is_zero() {
             context.checker().followers.positions.delay(time);
         }
+    }
+}
+
+/// The steps of scripted scenarios, which use one room.
+impl Simulator {
+    fn follower(&self, client: usize) -> Follower {
+        Follower {
+            room: rooms()[1].clone(),
+            account: self.clients[client].account.clone(),
+        }
+    }
+
+    pub(crate) async fn subscribe(&mut self, client: usize) {
+        self.change(
+            Sender::Client(client),
+            &self.follower(client),
+            MembershipChange::Subscribe,
+        );
+        self.settle(Duration::from_secs(15)).await;
+    }
+
+    pub(crate) async fn join_as_phone(&mut self, client: usize) {
+        self.send_phone_presence(&self.follower(client), false);
+        self.settle(Duration::from_secs(1)).await;
+    }
+
+    pub(crate) fn owner_posts(&mut self, node: usize) {
+        self.post(Sender::Owner(node), &rooms()[1]);
+    }
+
+    /// Keeps the clients of this client's account from reconnecting until the round ends.
+    pub(crate) fn stay_offline(&self, client: usize) {
+        let account = self.clients[client].account.clone();
+        self.context.checker().followers.asleep.insert(account);
+    }
+
+    pub(crate) fn wrappers_read(&self) -> u64 {
+        self.context.hazards().of(Hazard::WrapperRead)
     }
 }
 

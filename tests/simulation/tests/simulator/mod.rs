@@ -298,7 +298,7 @@ impl Simulator {
     }
 
     /// Lets all clients read and answer until there has been no activity for `quiet`.
-    async fn settle(&mut self, quiet: Duration) {
+    pub(crate) async fn settle(&mut self, quiet: Duration) {
         let step = quiet / 10;
         let mut quiet = 0;
         for _ in 0..2000 {

@@ -1,0 +1,101 @@
+//! The positions and push notifications of room followers.
+
+use std::time::Duration;
+
+use super::{CHAT, run_scenario};
+use crate::setup::SimulationSetup;
+
+const CLUSTER: SimulationSetup = SimulationSetup {
+    has_followers: true,
+    ..CHAT
+};
+const ONE_NODE: SimulationSetup = SimulationSetup {
+    nodes: 1,
+    ..CLUSTER
+};
+
+/// Regression: a confirmation was lost if the old home handled it after its last write of the positions.
+#[test]
+fn a_subscriber_confirms_while_its_other_session_moves_the_home() {
+    run_scenario(CLUSTER, async |sim| {
+        sim.create_followed_rooms().await;
+        let mover = sim.log_in("romeo/two", 0).await;
+        let reader = sim.log_in("romeo/one", 0).await;
+        sim.set_priority(mover, -1);
+        sim.subscribe(reader).await;
+        sim.stall(reader);
+        sim.owner_posts(0);
+        sim.run_for(500).await;
+        sim.resume_on(mover, 1);
+        sim.run_for(10).await;
+        sim.unstall(reader);
+        sim.run_for(1).await;
+        sim.acknowledge(reader);
+        sim.run_for(300).await;
+        sim.stall(reader);
+        sim.owner_posts(0);
+        sim.run_for(1000).await;
+        sim.stay_offline(reader);
+        sim.cut(reader);
+        sim.cut(mover);
+        sim.end_round().await;
+    });
+}
+
+/// Regression: the notification was skipped for good, because the phone's session still seemed connected.
+#[test]
+fn a_phone_loses_its_connection_before_it_rejoins() {
+    for setup in [ONE_NODE, CLUSTER] {
+        run_scenario(setup, async |sim| {
+            sim.create_followed_rooms().await;
+            let phone = sim.log_in("juliet/one", 0).await;
+            sim.join_as_phone(phone).await;
+            sim.cut(phone);
+            sim.log_in_without_joining(phone, 0);
+            sim.settle(Duration::from_secs(5)).await;
+            sim.stay_offline(phone);
+            if setup.nodes == 1 {
+                sim.restart_all();
+                sim.until_nodes_serve().await;
+            } else {
+                sim.drain(0);
+            }
+            sim.run_for(1000).await;
+            sim.owner_posts(setup.nodes - 1);
+            sim.end_round().await;
+        });
+    }
+}
+
+/// Regression: the next home did not know that the old one had deferred the notification.
+#[test]
+fn a_home_moves_with_a_subscribers_deferred_push() {
+    run_scenario(CLUSTER, async |sim| {
+        sim.create_followed_rooms().await;
+        let phone = sim.log_in("romeo/one", 0).await;
+        sim.subscribe(phone).await;
+        sim.set_priority(phone, -1);
+        sim.settle(Duration::from_secs(1)).await;
+        sim.stay_offline(phone);
+        sim.drain(0);
+        sim.run_for(1000).await;
+        sim.owner_posts(1);
+        sim.end_round().await;
+    });
+}
+
+/// Regression: only a later message of the room started the timer that confirms an occupant's messages.
+#[test]
+fn a_joined_subscriber_confirms_the_last_message_of_a_quiet_room() {
+    run_scenario(ONE_NODE, async |sim| {
+        sim.create_followed_rooms().await;
+        let phone = sim.log_in("nurse/one", 0).await;
+        sim.subscribe(phone).await;
+        sim.join_as_phone(phone).await;
+        sim.owner_posts(0);
+        sim.settle(Duration::from_secs(320)).await;
+        let before = sim.wrappers_read();
+        sim.log_in("nurse/two", 0).await;
+        assert_eq!(sim.wrappers_read(), before);
+    });
+}
