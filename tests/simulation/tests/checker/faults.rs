@@ -46,7 +46,6 @@ pub(crate) enum Breach {
 pub(crate) enum Excuse {
     StoreFailure(Breach),
     StoreOutage(Breach),
-    HomeMoved(Breach),
     FullAccountQueue(Breach),
     /// Holds for all accounts, because they share the queues between nodes.
     FullPeerQueue(Breach),

@@ -10,7 +10,7 @@ use rookery_stanza::payload::mucsub;
 use rookery_stanza::{BareJid, Stanza, StanzaType, StoredMessageId};
 use tokio::time::Instant;
 
-use super::{Breach, Checker, Excuse, StreamId};
+use super::{Breach, Checker, StreamId};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::inspect;
@@ -132,15 +132,13 @@ impl Checker {
                     .is_some_and(|it| it.jid.bare() == follower.account && it.takes() == Some(true))
             };
             // Exception: no push notification for a message that the account has refused or could not be loaded for,
-            // or that went to a connected session just before a crash or a move of the home.
+            // or that came just before a crash, while a session still seemed connected.
             let is_excused = |number| {
                 let since = self.faults.sent.get(&number).copied();
                 self.faults
                     .excuse(Breach::PushMissing, &[follower.account.as_str()], since)
                     || tracked.may_seem_connected.contains(&number)
-                        && (self.faults.excuse_by_crash(Breach::PushMissing, number)
-                            || self.moved.get(&follower.account).copied() >= since
-                                && self.faults.count(Excuse::HomeMoved(Breach::PushMissing)))
+                        && self.faults.excuse_by_crash(Breach::PushMissing, number)
             };
             let found = (tracked.find_leak(archive))
                 .or_else(|| tracked.find_loss(archive, readers.iter().any(is_own)))
