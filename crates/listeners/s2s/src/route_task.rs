@@ -22,6 +22,8 @@ use crate::servers::{FederationService, FederationSharedState, count};
 const RETRIES: u32 = 8;
 /// Delay between reconnect attempts. The first attempt is made at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long a stopping node tries to open a stream. Its rooms and the other nodes wait for the queued stanzas.
+const SHUTDOWN_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to pause connection attempts after a remote server could not be reached. During the
 /// pause, stanzas for that server bounce at once.
 const BACK_OFF: Duration = Duration::from_secs(10);
@@ -64,7 +66,9 @@ impl FederationService {
                 }
                 Err(why) => why,
             };
-            if let Some(left @ 1..) = &mut retries {
+            if let Some(left @ 1..) = &mut retries
+                && !context.drain.is_draining()
+            {
                 if *left < RETRIES {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -159,7 +163,15 @@ impl FederationService {
         let wants_bidi = !context.drain.is_draining();
         // Boxed, because the future is large and not needed once the stream is open.
         let opening = Box::pin(connect::open(&context.connector, pair, wants_bidi));
-        let (socket, stream) = match opening.await {
+        let deadline = async {
+            context.drain.clone().draining().await;
+            tokio::time::sleep(SHUTDOWN_CONNECT_TIMEOUT).await;
+        };
+        let result = tokio::select! {
+            result = opening => result,
+            () = deadline => return Err(UnreachableReason::NoAnswer),
+        };
+        let (socket, stream) = match result {
             Ok(opened) => opened,
             Err(failure) => {
                 attempts

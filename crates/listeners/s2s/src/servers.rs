@@ -40,8 +40,7 @@ pub(crate) struct FederationSharedState {
     pub(crate) settings: ReloadableSettings<FederationConfig>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<OutboundQueues>,
-    /// Closes all s2s streams at shutdown. It fires only after the node has drained its clients and
-    /// rooms, because they still send stanzas while they are drained.
+    /// Closes the listeners, and the streams that receive stanzas. It fires after the node has drained its clients.
     drain: DrainTrigger,
     pub(crate) signal: DrainSignal,
 }
@@ -72,20 +71,16 @@ impl FederationService {
         &self.shared
     }
 
-    /// Sends the queued stanzas, such as clients' last presence, and closes the streams. Bounces what remains after
-    /// `time_limit`.
-    pub async fn stop(&self, time_limit: Duration) {
+    /// Sends the queued stanzas, such as clients' last presence, and closes the streams that receive stanzas, within
+    /// `time_limit`. Stanzas can still be sent until [`Self::stop_sending`].
+    pub async fn stop_receiving(&self, time_limit: Duration) {
         let Some(context) = self.shared.context.get() else {
             return;
         };
-        let is_any = |is: fn(&RemoteServerQueue) -> bool| {
-            self.shared.queues.lock().all().any(|(_, link)| is(link))
-        };
         let share = time_limit / 5;
-        let is_sent = || !is_any(|link| link.stanzas() > link.probably_delivered());
         // Keep accepting connections while the queues empty: to authenticate a new outbound stream,
         // the remote server may connect back for dialback.
-        poll_until(2 * share, is_sent).await;
+        poll_until(2 * share, || self.is_all_sent()).await;
         self.shared.drain.start();
         let has_visitors = || {
             context
@@ -95,13 +90,28 @@ impl FederationService {
                 .any(|it| !it.pairs.is_empty())
         };
         poll_until(share, || {
-            !has_visitors() && !is_any(|link| link.is_bidirectional)
+            !has_visitors() && !self.is_any_queue(|link| link.is_bidirectional)
         })
         .await;
-        // Wait until our replies to the remote servers' last stanzas have been sent.
-        poll_until(share, is_sent).await;
+    }
+
+    fn is_any_queue(&self, is: fn(&RemoteServerQueue) -> bool) -> bool {
+        self.shared.queues.lock().all().any(|(_, link)| is(link))
+    }
+
+    fn is_all_sent(&self) -> bool {
+        !self.is_any_queue(|link| link.stanzas() > link.probably_delivered())
+    }
+
+    /// Sends the queued stanzas and closes the remaining streams, within `time_limit`. Bounces unsent and later stanzas.
+    pub async fn stop_sending(&self, time_limit: Duration) {
+        let Some(context) = self.shared.context.get() else {
+            return;
+        };
+        let share = time_limit / 5;
+        poll_until(share, || self.is_all_sent()).await;
         self.shared.queues.lock().close();
-        poll_until(share, || !is_any(|link| link.peer.is_some())).await;
+        poll_until(share, || !self.is_any_queue(|link| link.peer.is_some())).await;
         let left = self.shared.queues.lock().each(|_, link| link.take_all());
         let left: Vec<_> = left.into_iter().flatten().collect();
         if !left.is_empty() {

@@ -116,6 +116,9 @@ pub trait ClusterSessionRestore: SessionTransfer {
     /// Waits, for a few seconds at most, until the other nodes have nothing in flight to this one.
     fn flush(&self) -> BoxFuture<'_, ()>;
 
+    /// Ignores further messages from other nodes, which then reroute them. Earlier ones are still acknowledged.
+    fn stop_receiving(&self);
+
     /// Stops acknowledging messages from other nodes, which then reroute them.
     fn stop_acknowledging(&self);
 }

@@ -21,8 +21,11 @@ pub trait ShutdownListeners {
     /// Waits until the clients' connections are closed.
     fn close_clients(&self) -> impl Future<Output = ()>;
 
-    /// Closes the streams of components and other servers.
+    /// Closes the streams of components, and the s2s streams that receive stanzas.
     fn close_servers(&self) -> impl Future<Output = ()>;
+
+    /// Sends the stanzas that are queued for other servers, and closes the remaining s2s streams. Later stanzas bounce.
+    fn close_outbound(&self) -> impl Future<Output = ()>;
 }
 
 /// The parts of a node that its shutdown stops.
@@ -85,6 +88,7 @@ impl Shutdown<'_> {
         self.wait.begin("the component and s2s streams to close");
         listeners.close_servers().await;
         self.finish_work(have_moved, &mut outcome).await;
+        self.close_outbound(listeners).await;
         if let Some(to_save) = to_save {
             self.wait.begin("the sessions to be saved");
             let saved = to_save.finish(
@@ -146,9 +150,29 @@ impl Shutdown<'_> {
         {
             self.timed_out(outcome, "shutdown continues and saves the sessions");
         }
+    }
+
+    /// Closes the outbound s2s streams. That comes last, because a room removes an occupant whose stanza bounces.
+    async fn close_outbound(&self, listeners: &impl ShutdownListeners) {
+        self.wait.begin("the outbound s2s streams to close");
+        if let Some(peers) = &self.saver.peers {
+            peers.stop_receiving();
+        }
+        self.pass_on_stanzas().await;
+        listeners.close_outbound().await;
+        self.pass_on_stanzas().await;
         if let Some(peers) = &self.saver.peers {
             peers.stop_acknowledging();
         }
+    }
+
+    /// Lets the stanzas, bounces and acknowledgements between actors arrive, without waiting for the store.
+    async fn pass_on_stanzas(&self) {
+        until_idle(async || {
+            self.router.sessions().await;
+            false
+        })
+        .await;
     }
 
     /// Waits until the other nodes have acknowledged all messages from this node, including those that hand its

@@ -23,6 +23,8 @@ pub(crate) struct SimulatedExternalConnection {
     is_component: bool,
     /// Whether the component is connected to this node.
     pub(crate) is_connected: AtomicBool,
+    /// Whether the shutdown has closed the link, which then refuses stanzas.
+    pub(super) is_closed: AtomicBool,
     queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
     occupants: Mutex<RemoteRoomDeduplicator>,
@@ -43,6 +45,7 @@ impl SimulatedExternalConnection {
             process: Arc::clone(process),
             is_component,
             is_connected: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             queue: Mutex::default(),
             queued: Notify::new(),
             occupants: Mutex::default(),
@@ -118,6 +121,19 @@ impl DomainService for SimulatedExternalConnection {
             RemoteRoomDeduplicator::adopt_original(&mut outward, self.queue.lock().iter_mut());
             inlet.written(outward.stanza.kind);
             return Ok(());
+        }
+        if self.is_closed.load(Ordering::Relaxed) {
+            self.context.checker().log_event(|| {
+                format!(
+                    "   the closed link refuses {}",
+                    crate::inspect::brief(&outward.stanza)
+                )
+            });
+            self.occupants.lock().forget(outward.stanza.to.as_ref());
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why: UnreachableReason::NoAnswer,
+            }));
         }
         self.queue.lock().push_back(outward);
         self.queued.notify_one();

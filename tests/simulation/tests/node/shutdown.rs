@@ -1,6 +1,7 @@
 //! Graceful shutdown of a node: the server's own sequence, with models of the listeners.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,7 +50,6 @@ impl Node {
         let stop = async {
             wait.begin("the sessions to move");
             let outcome = shutdown.run(self.give_sessions().await, self).await;
-            self.until_written().await;
             sleep(EXIT_TIME).await;
             outcome
         };
@@ -103,5 +103,13 @@ impl ShutdownListeners for Node {
     async fn close_servers(&self) {
         self.until_written().await;
         self.disconnect_component();
+    }
+
+    async fn close_outbound(&self) {
+        self.until_written().await;
+        self.services
+            .remote
+            .is_closed
+            .store(true, Ordering::Relaxed);
     }
 }

@@ -288,3 +288,18 @@ fn one_node_saves_its_sessions_long_after_the_others() {
         sim.reconnect();
     });
 }
+
+/// Regression: the s2s link closed before the rooms had sent their last stanzas. Those bounced, and the rooms removed
+/// their remote occupants.
+#[test]
+fn rooms_send_to_a_remote_occupant_while_all_nodes_stop() {
+    for nodes in [1, 3] {
+        run_scenario(SimulationSetup { nodes, ..ALL }, async |sim| {
+            let romeo = sim.log_in_unmanaged("romeo/one", 0).await;
+            sim.take_store_away(Duration::from_secs(1));
+            (0..3).for_each(|room| sim.send_to_room(romeo, room));
+            sim.run_for(20).await;
+            sim.restart_all();
+        });
+    }
+}

@@ -146,11 +146,21 @@ impl ShutdownListeners for ServerNode {
 
     async fn close_servers(&self) {
         self.component.stop(self.close_timeout()).await;
-        self.context.federation.stop(self.close_timeout()).await;
+        self.context
+            .federation
+            .stop_receiving(self.close_timeout())
+            .await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
-        scopes.federation.close(TASK_GRACE).await;
         scopes.admin.close(TASK_GRACE).await;
         scopes.pass.cancel().await;
+    }
+
+    async fn close_outbound(&self) {
+        self.context
+            .federation
+            .stop_sending(self.close_timeout())
+            .await;
+        self.context.scopes.federation.close(TASK_GRACE).await;
     }
 }

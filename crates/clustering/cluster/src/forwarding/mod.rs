@@ -91,6 +91,7 @@ struct PeerForwarderState {
     queues: RwLock<Vec<Arc<PeerQueue>>>,
     inboxes: Mutex<HashMap<NodeId, PeerInbox>>,
     handler: SetOnce<Arc<dyn ClusterEventHandler>>,
+    stopped_receiving: AtomicBool,
     stopped_acknowledging: Arc<AtomicBool>,
     tracer: Tracer,
 }
@@ -130,6 +131,7 @@ impl PeerForwarder {
                 queues: RwLock::default(),
                 inboxes: Mutex::default(),
                 handler: SetOnce::new(),
+                stopped_receiving: AtomicBool::new(false),
                 stopped_acknowledging: Arc::default(),
                 tracer: Tracer::of(registry),
             }),
@@ -163,10 +165,16 @@ impl PeerForwarder {
         Ok(acks::PeerAckReporter::new(inbox, messages).boxed())
     }
 
+    /// Ignores further messages from other nodes, which then reroute them. Earlier ones are still acknowledged.
+    pub(crate) fn stop_receiving(&self) {
+        self.shared.stopped_receiving.store(true, Ordering::SeqCst);
+    }
+
     /// Stops acknowledging messages from other nodes. Call it before stopping the account and room
     /// actors. Messages that a stopping actor drops then stay unacknowledged, so their senders
     /// reroute them.
     pub fn stop_acknowledging(&self) {
+        self.stop_receiving();
         self.shared
             .stopped_acknowledging
             .store(true, Ordering::SeqCst);

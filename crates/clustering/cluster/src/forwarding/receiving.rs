@@ -150,7 +150,7 @@ impl PeerMessageDispatcher {
                 shared.inboxes.lock().remove(&self.from);
                 return;
             }
-            if shared.stopped_acknowledging.load(Ordering::SeqCst) {
+            if shared.stopped_receiving.load(Ordering::SeqCst) {
                 // This node is shutting down. The batch stays unacknowledged, so the sender reroutes it.
                 continue;
             }

@@ -290,6 +290,10 @@ impl ClusterSessionRestore for ClusterSessionTransfer {
         Box::pin((self.view.forwarder).flush(peers, || self.is_only_serving_node()))
     }
 
+    fn stop_receiving(&self) {
+        self.view.forwarder.stop_receiving();
+    }
+
     fn stop_acknowledging(&self) {
         self.view.forwarder.stop_acknowledging();
     }
