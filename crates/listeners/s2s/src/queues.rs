@@ -17,6 +17,8 @@ pub(crate) struct OutboundQueues {
     bytes: usize,
     /// Set at shutdown, after which no more stanzas are accepted.
     is_closed: bool,
+    /// The stanzas of rooms that came after that.
+    abandoned: Vec<ServiceStanza>,
     pub(crate) occupants: RemoteRoomDeduplicator,
 }
 
@@ -150,6 +152,26 @@ impl OutboundQueues {
             .for_each(RemoteServerQueue::request_close);
     }
 
+    /// Keeps a room's stanza and its permit until the process exits, if the queues are closed. Otherwise returns it.
+    ///
+    /// The room then resends its messages as after a crash, whereas a bounce would remove the occupant.
+    pub(crate) fn abandon_if_closed(
+        &mut self,
+        outward: ServiceStanza,
+        limits: &FederationConfig,
+        has_rooms: impl Fn(&str) -> bool,
+    ) -> Option<ServiceStanza> {
+        let from = outward.stanza.from.as_ref();
+        if self.is_closed
+            && self.abandoned.len() < limits.queue_stanzas
+            && from.is_some_and(|it| has_rooms(it.domain()))
+        {
+            self.abandoned.push(outward);
+            return None;
+        }
+        Some(outward)
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = (&OutboundQueueKey, &RemoteServerQueue)> {
         self.links.iter()
     }
@@ -219,6 +241,27 @@ mod tests {
             2
         );
         assert_eq!(queues.bytes, size);
+    }
+
+    #[test]
+    fn closed_queues_keep_only_stanzas_of_rooms_up_to_the_limit() {
+        let limits = FederationConfig {
+            queue_stanzas: 1,
+            ..FederationConfig::default()
+        };
+        let is_kept = |queues: &mut OutboundQueues, from| {
+            let stanza = Stanza::message(MessageType::Groupchat)
+                .with_from(rookery_stanza::Jid::parse(from).unwrap());
+            let outward = ServiceStanza::new(stanza, None, None);
+            queues
+                .abandon_if_closed(outward, &limits, |it| it == "rooms")
+                .is_none()
+        };
+        let mut queues = OutboundQueues::default();
+        assert!(!is_kept(&mut queues, "a@rooms"));
+        queues.close();
+        let kept = ["a@host", "a@rooms", "a@rooms"].map(|it| is_kept(&mut queues, it));
+        assert_eq!(kept, [false, true, false]);
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl FederationService {
         !self.is_any_queue(|link| link.stanzas() > link.probably_delivered())
     }
 
-    /// Sends the queued stanzas and closes the remaining streams, within `time_limit`. Bounces unsent and later stanzas.
+    /// Sends the queued stanzas and closes the remaining streams, within `time_limit`. Bounces the unsent ones.
     pub async fn stop_sending(&self, time_limit: Duration) {
         let Some(context) = self.shared.context.get() else {
             return;
@@ -131,7 +131,7 @@ impl DomainService for FederationService {
         Vec::new()
     }
 
-    fn deliver(&self, mut outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let refused = |outward, why| {
             Err(Box::new(RejectedStanza {
                 service_stanza: outward,
@@ -153,6 +153,9 @@ impl DomainService for FederationService {
         let mut queues = self.shared.queues.lock();
         let route = queues.route(pair);
         let has_rooms = |domain: &str| context.inlet.has_rooms(domain);
+        let Some(mut outward) = queues.abandon_if_closed(outward, &limits, has_rooms) else {
+            return Ok(());
+        };
         if queues.occupants.is_duplicate(&outward.stanza, has_rooms) {
             queues.with(&route, |link| link.adopt_original(&mut outward));
             drop(queues);

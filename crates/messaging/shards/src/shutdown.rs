@@ -24,7 +24,7 @@ pub trait ShutdownListeners {
     /// Closes the streams of components, and the s2s streams that receive stanzas.
     fn close_servers(&self) -> impl Future<Output = ()>;
 
-    /// Sends the stanzas that are queued for other servers, and closes the remaining s2s streams. Later stanzas bounce.
+    /// Sends the stanzas that are queued for other servers, and closes the remaining s2s streams.
     fn close_outbound(&self) -> impl Future<Output = ()>;
 }
 
@@ -152,7 +152,7 @@ impl Shutdown<'_> {
         }
     }
 
-    /// Closes the outbound s2s streams. That comes last, because a room removes an occupant whose stanza bounces.
+    /// Closes the outbound s2s streams. That comes last, because rooms and other nodes send until their work is finished.
     async fn close_outbound(&self, listeners: &impl ShutdownListeners) {
         self.wait.begin("the outbound s2s streams to close");
         if let Some(peers) = &self.saver.peers {

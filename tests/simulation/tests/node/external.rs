@@ -25,6 +25,8 @@ pub(crate) struct SimulatedExternalConnection {
     pub(crate) is_connected: AtomicBool,
     /// Whether the shutdown has closed the link, which then refuses stanzas.
     pub(super) is_closed: AtomicBool,
+    /// The closed link keeps the stanzas of rooms instead.
+    abandoned: Mutex<Vec<ServiceStanza>>,
     queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
     occupants: Mutex<RemoteRoomDeduplicator>,
@@ -46,6 +48,7 @@ impl SimulatedExternalConnection {
             is_component,
             is_connected: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            abandoned: Mutex::default(),
             queue: Mutex::default(),
             queued: Notify::new(),
             occupants: Mutex::default(),
@@ -113,6 +116,11 @@ impl DomainService for SimulatedExternalConnection {
         }
         let inlet = self.inlet.get().unwrap();
         let has_rooms = |domain: &str| inlet.has_rooms(domain);
+        let from = outward.stanza.from.as_ref();
+        if self.is_closed.load(Ordering::Relaxed) && from.is_some_and(|it| has_rooms(it.domain())) {
+            self.abandoned.lock().push(outward);
+            return Ok(());
+        }
         if self
             .occupants
             .lock()

@@ -303,3 +303,17 @@ fn rooms_send_to_a_remote_occupant_while_all_nodes_stop() {
         });
     }
 }
+
+/// Regression: the rooms continued after the s2s link had closed, and removed their remote occupants.
+#[test]
+fn the_store_returns_while_a_late_node_saves_its_sessions() {
+    run_scenario(SimulationSetup { nodes: 1, ..ALL }, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let juliet = sim.log_in_unmanaged("juliet/one", 0).await;
+        sim.take_store_away(Duration::from_secs(14));
+        sim.send_to(romeo, &sim.jid(romeo), false);
+        (0..3).for_each(|room| sim.send_to_room(juliet, room));
+        sim.run_for(20).await;
+        sim.restart_all();
+    });
+}
