@@ -9,6 +9,7 @@ use rookery_import_stream::{
 use rookery_stanza::{BareJid, Jid};
 use serde::{Deserialize, Serialize};
 
+use crate::gaps::Section;
 use crate::owners::{Contents, OwnerKind, Owners};
 use crate::pass::Context;
 use crate::progress::Phase;
@@ -45,6 +46,7 @@ pub(crate) fn is_login(data: &AccountData) -> bool {
 }
 
 fn note(contents: &mut Contents, record: &Record) {
+    contents.sections |= Section::of(record).map_or(0, |it| it as u8);
     match record {
         Record::Account(AccountData::RoomService(_)) | Record::Upload(_) => {}
         Record::Account(data) => {

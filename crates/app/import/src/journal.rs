@@ -42,6 +42,12 @@ pub(crate) struct OwnerState {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) records: u64,
     #[serde(skip_serializing_if = "is_default")]
+    pub(crate) record_count: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) sections: u8,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) has_damage: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) offline: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) archive: Digest,

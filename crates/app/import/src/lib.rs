@@ -14,6 +14,7 @@ mod conclusion;
 mod entity;
 mod error;
 pub mod export;
+mod gaps;
 mod host;
 mod intake;
 mod journal;

@@ -9,6 +9,7 @@ use rookery_storage::message_log::MessageLogSize;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::gaps::Section;
 use crate::journal::OwnerState;
 use crate::plan::Action;
 use crate::retention::{Retention, is_domain};
@@ -39,6 +40,7 @@ pub(crate) struct Contents {
     pub(crate) has_host_data: bool,
     pub(crate) has_damage: bool,
     pub(crate) is_in_group: bool,
+    pub(crate) sections: u8,
 }
 
 /// An owner's archive in the source.
@@ -126,6 +128,11 @@ impl SourceArchive {
 }
 
 impl Owner {
+    /// The bits of the [`Section`]s that the source has for it.
+    pub(crate) fn sections(&self) -> u8 {
+        self.contents.sections | (u8::from(self.archive.all().count > 0) * Section::Archive as u8)
+    }
+
     pub(crate) fn has_log(&self) -> bool {
         matches!(self.kind, Some(OwnerKind::Account | OwnerKind::Room))
     }

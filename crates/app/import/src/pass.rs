@@ -35,6 +35,8 @@ pub struct Import<'a> {
     pub read: &'a dyn Fn(&mut dyn Sink) -> Result<(), ReadError>,
     /// The name of the source's format. Formats with one name hold the same data.
     pub format: &'a str,
+    /// Whether the reader has a directory of uploads.
+    pub has_uploads: bool,
     /// The time in Unix milliseconds.
     pub now: u64,
     /// Gets the progress.
@@ -148,7 +150,11 @@ impl<'a> Import<'a> {
         checked?;
         survey?.apply(&mut owners);
         forget_if_emptied(target.journal, &mut owners)?;
-        let origin = Origin::find(&owners, (derive(&[], self.format) >> 48) as u16);
+        let origin = Origin::find(
+            &owners,
+            (derive(&[], self.format) >> 48) as u16,
+            self.has_uploads,
+        );
         plan::decide(&mut owners, origin, options, outcome)?;
         self.read_rewritten(&context, &mut owners, &mut messages, &mut outcome.report)?;
         check::archives(&owners, &mut outcome.report);

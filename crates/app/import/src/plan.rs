@@ -1,10 +1,8 @@
 //! Decides what a pass does with each owner.
 
-use std::collections::BTreeMap;
-
 use crate::journal::OwnerState;
 use crate::owners::{Owner, OwnerKind, Owners};
-use crate::{ImportError, ImportOptions, MissingOwners, Outcome};
+use crate::{ImportError, ImportOptions, MissingOwners, Outcome, gaps};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -28,6 +26,7 @@ pub(crate) enum Action {
 pub(crate) struct Origin {
     pub(crate) source: u32,
     pub(crate) format: u16,
+    pub(crate) has_uploads: bool,
 }
 
 impl Action {
@@ -46,7 +45,7 @@ impl Action {
 
 impl Origin {
     /// A source is the same installation as an earlier one if they share an account or a room. A file's name tells nothing.
-    pub(crate) fn find(owners: &Owners<'_>, format: u16) -> Self {
+    pub(crate) fn find(owners: &Owners<'_>, format: u16, has_uploads: bool) -> Self {
         let source = |owner: &Owner| Some(owner.state.as_ref()?.source);
         let shared = owners
             .list
@@ -63,6 +62,7 @@ impl Origin {
         };
         Self {
             source: shared.unwrap_or_else(unused),
+            has_uploads,
             format,
         }
     }
@@ -94,18 +94,11 @@ pub(crate) fn decide(
             conflict.example = owner.jid.to_string();
         }
     }
-    let is_changed = |it: &Owner| {
-        it.action.is_change()
-            && it
-                .state
-                .as_ref()
-                .is_some_and(|it| it.is_finished && it.kind != OwnerKind::Host)
-    };
+    if options.missing != Some(MissingOwners::Delete) {
+        gaps::check_data(owners, origin, outcome.report.is_incomplete)?;
+    }
     if options.missing.is_none() {
-        if outcome.report.is_incomplete && owners.list.iter().any(is_changed) {
-            return Err(ImportError::Refused("a part of the source cannot be read, so this pass could remove data that an earlier one has imported: use a complete source, or accept that with --missing keep or --missing delete".to_owned()));
-        }
-        check_deletions(owners, origin)?;
+        gaps::check_owners(owners, origin)?;
     }
     Ok(())
 }
@@ -137,9 +130,11 @@ fn action(owner: &Owner, origin: Origin, retention_days: u64) -> Action {
         Some(_) if state.format != origin.format => {
             Action::Conflict("came from a source of another format")
         }
-        Some(_) if !owner.exists => Action::Conflict("were deleted here after an earlier pass"),
-        Some(_) if state.has_login && !owner.contents.has_login && owner.contents.has_damage => {
-            Action::Conflict("have damaged keys, unlike in the earlier pass")
+        Some(_) if !owner.exists || owner.last_key() < state.last_key => {
+            Action::Conflict("were deleted or restored here after an earlier pass")
+        }
+        Some(_) if has_lost_to_damage(owner, state) => {
+            Action::Conflict("are damaged in the source, unlike in the earlier pass")
         }
         Some(_) => change(owner, state, retention_days),
     };
@@ -150,12 +145,16 @@ fn action(owner: &Owner, origin: Origin, retention_days: u64) -> Action {
     wanted
 }
 
+fn has_lost_to_damage(owner: &Owner, state: &OwnerState) -> bool {
+    let has_less = owner.records.count < state.record_count
+        || owner.archive.old.count < state.archive.count
+        || state.has_login && !owner.contents.has_login;
+    has_less && owner.contents.has_damage && !state.has_damage
+}
+
 fn change(owner: &Owner, state: &OwnerState, retention_days: u64) -> Action {
-    // A log can only grow at its end. The store is behind the state file if it was restored.
-    if owner.archive.old != state.archive
-        || owner.last_key() < state.last_key
-        || ![0, retention_days].contains(&state.left_out.days)
-    {
+    // A log can only grow at its end.
+    if owner.archive.old != state.archive || ![0, retention_days].contains(&state.left_out.days) {
         return Action::Write;
     }
     let (has_grown, offline) = (
@@ -167,26 +166,5 @@ fn change(owner: &Owner, state: &OwnerState, retention_days: u64) -> Action {
         Action::Update { records, offline }
     } else {
         Action::Unchanged
-    }
-}
-
-fn check_deletions(owners: &Owners<'_>, origin: Origin) -> Result<(), ImportError> {
-    let mut counts = BTreeMap::<_, (u64, u64)>::new();
-    for owner in &owners.list {
-        if let Some(state) = owner.state.as_ref().filter(|it| it.source == origin.source) {
-            let (all, missing) = counts.entry((state.kind, owner.jid.domain())).or_default();
-            *all += 1;
-            *missing += u64::from(owner.action == Action::Delete);
-        }
-    }
-    match counts
-        .into_iter()
-        .find(|(_, (all, missing))| *missing > (all / 2).max(1))
-    {
-        None => Ok(()),
-        Some(((kind, domain), (all, missing))) => Err(ImportError::Refused(format!(
-            "{missing} of the {all} imported {} of {domain} are missing from this source: add --missing delete or --missing keep",
-            kind.plural()
-        ))),
     }
 }

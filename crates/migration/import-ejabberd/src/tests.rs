@@ -264,14 +264,14 @@ fn uploads_find_their_owners_and_stay_inside_the_directory() {
         fs::write(root.join(owner).join("slot/f.png"), "x").unwrap();
     }
     std::os::unix::fs::symlink("../outside", root.join("link")).unwrap();
-    let sink = read(
-        USERS,
-        &Options {
-            uploads: Some(root),
-            ..at_host()
-        },
-    )
-    .unwrap();
+    let mut options = Options {
+        uploads: Some(root),
+        ..at_host()
+    };
+    let sink = read(USERS, &options).unwrap();
     assert_eq!(["a@h", "h"].map(|it| records(&sink, it).len()), [3, 1]);
     assert_eq!(sink.report.omissions.len(), 1);
+    options.hosts.push("other".to_owned());
+    let sink = read(USERS, &options).unwrap();
+    assert_eq!(["a@h", "h"].map(|it| records(&sink, it).len()), [3, 0]);
 }

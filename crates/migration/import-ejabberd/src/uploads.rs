@@ -19,6 +19,8 @@ struct Walk<'a> {
     owners: HashMap<String, Option<&'a str>>,
     /// The first is the default owner.
     hosts: Vec<&'a str>,
+    /// Whether a configured host has no accounts in this source. Its own source then brings its files.
+    lacks_hosts: bool,
     sink: &'a mut dyn Sink,
 }
 
@@ -48,6 +50,7 @@ pub(crate) fn read(
         .iter()
         .chain(&options.hosts)
         .map(String::as_str);
+    let lacks_hosts = configured.clone().any(|it| !hosts.contains(it));
     let hosts = configured
         .clone()
         .filter(|it| hosts.contains(it))
@@ -59,6 +62,7 @@ pub(crate) fn read(
         root,
         owners,
         hosts,
+        lacks_hosts,
         sink,
     }
     .directory(entries, 1)
@@ -115,6 +119,12 @@ impl Walk<'_> {
                 .omitted("other files in the upload directory", 1, path.display());
             return Ok(());
         };
+        if self.lacks_hosts && !self.owners.contains_key(*user) {
+            self.sink
+                .report()
+                .omitted("uploads of other hosts, or of deleted accounts", 1, source);
+            return Ok(());
+        }
         let modified = metadata
             .modified()
             .ok()

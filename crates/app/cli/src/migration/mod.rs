@@ -118,9 +118,15 @@ pub(crate) fn execute(
         config: &config,
         read: &|sink| source.read(&options, sink),
         format: source.format(),
+        has_uploads: options.uploads.is_some() || !source.has_separate_uploads(),
         now: Clock::system().unix_millis(),
         progress: &progress,
     };
+    if !import.has_uploads {
+        outcome
+            .report
+            .warn("no uploads were read; if there are any, name their directory with --uploads");
+    }
     let result = progress::show(&progress, || {
         if arguments.dry_run {
             Ok(import.dry_run(&mut outcome.report)?)
@@ -128,18 +134,28 @@ pub(crate) fn execute(
             run(&import, &arguments, &mut outcome)
         }
     });
+    print(&outcome, result, source.format(), &arguments, format)
+}
+
+fn print(
+    outcome: &Outcome,
+    result: Result<(), CliError>,
+    source: &str,
+    arguments: &ImportArgs,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let answer = match result {
         Err(_) => "stopped",
         Ok(()) if arguments.dry_run => "dry_run",
         Ok(()) => "imported",
     };
-    report::print(&outcome, source.format(), answer, format)?;
+    report::print(outcome, source, answer, format)?;
     result?;
     if arguments.dry_run {
         format.print_progress(if outcome.report.limits.is_empty() || arguments.allow_loss { "Dry run: nothing was written" } else {
 "Dry run: nothing was written. An import would stop; raise those settings, or add --allow-loss" })?;
     }
-    report::verdict(&outcome)
+    report::verdict(outcome)
 }
 
 fn run(import: &Import<'_>, arguments: &ImportArgs, outcome: &mut Outcome) -> Result<(), CliError> {

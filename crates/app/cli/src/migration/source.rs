@@ -90,7 +90,7 @@ impl Source {
             Some(sql) => Ok(Self::EjabberdSql(sql)),
             None => refused(
                 "has no known format. Name a plain SQL dump, a postgres:// URL, Prosody's data directory or SQLite file, or \
-                 XEP-0227 files. For ejabberd's Mnesia directory or backup, run `ejabberdctl dump FILE`",
+                 XEP-0227 files. Only SQL dumps may be compressed. For ejabberd's Mnesia directory or backup, run `ejabberdctl dump FILE`",
             ),
         }
     }

@@ -31,6 +31,7 @@ const RECENTLY: u64 = NOW - 1_000_000;
 #[derive(Clone, Debug, Default)]
 struct OldOwner {
     records: Vec<Record>,
+    is_damaged: bool,
     archive: BTreeMap<u64, Message>,
     offline: BTreeMap<u64, String>,
 }
@@ -98,6 +99,9 @@ impl OldServer {
                 source: "old",
                 line,
             };
+            if data.is_damaged {
+                sink.damaged(owner, place, &"cut");
+            }
             for (&time, message) in data.archive.iter().rev() {
                 sink.message(
                     MessageHead {
@@ -179,6 +183,7 @@ impl NewServer {
             config: &self.config,
             read: &|sink| old.read(sink),
             format: "test",
+            has_uploads: false,
             now: NOW,
             progress: &Progress::default(),
         };

@@ -290,4 +290,25 @@ fn an_upload_without_an_account_is_kept_and_makes_none() {
         ["uploads", "accounts", "hosts"].map(|it| counts[it]),
         [2, 3, 1]
     );
+    new.refuses(&three_users(), "--uploads");
+}
+
+#[test]
+fn a_missing_table_or_a_damaged_file_erases_no_good_copy() {
+    let (mut whole, new) = (three_users(), NewServer::new());
+    for name in USERS {
+        change(&mut whole, 10, name, 0);
+    }
+    new.import(&whole).unwrap();
+    for (loss, what) in [(6, "archives"), (9, "rosters")] {
+        let mut old = whole.clone();
+        change(&mut old, loss, USER, 0);
+        old.account(USER).is_damaged = true;
+        assert_eq!(new.import(&old).unwrap().conflicts.len(), 1);
+        for name in USERS {
+            change(&mut old, loss, name, 0);
+        }
+        new.refuses(&old, what);
+        assert_equal(&whole, &new);
+    }
 }

@@ -143,15 +143,11 @@ impl Account {
                     .map(|it| room_key(&it.bare()))
                     .collect();
                 let recent = rooms.unconfirmed_after(session.key.id, settled);
-                rooms.confirm_skipped(session.key.id, |room| {
-                    if !joined.contains(&room) {
-                        u64::MAX
-                    } else if is_quiet && recent.contains(&room) {
-                        // Wait for the room's last message, to avoid a write at every expiry.
-                        0
-                    } else {
-                        settled
-                    }
+                rooms.confirm_skipped(session.key.id, |room| match room {
+                    _ if !joined.contains(&room) => u64::MAX,
+                    // Wait for the room's last message, to avoid a write at every expiry.
+                    _ if is_quiet && recent.contains(&room) => 0,
+                    _ => settled,
                 });
                 if !recent.is_disjoint(&joined) {
                     rooms.timer = TimerState::AwaitingOccupant;
