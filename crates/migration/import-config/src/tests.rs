@@ -1,3 +1,5 @@
+//! Tests of the translation of ejabberd.yml.
+
 use toml::Value;
 
 use super::*;

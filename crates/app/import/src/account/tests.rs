@@ -1,3 +1,5 @@
+//! Tests of the conversion of rosters and pubsub services.
+
 use rookery_import_stream::{Contact, FormOption, Node, NodeItem, Place};
 use rookery_pubsub::{AccessModel, PubsubNode};
 use rookery_storage::record::VersionedRecord as _;

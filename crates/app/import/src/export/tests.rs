@@ -1,3 +1,5 @@
+//! Tests of the files that an export writes.
+
 use std::os::unix::fs::MetadataExt as _;
 
 use futures_util::FutureExt as _;
