@@ -1,11 +1,13 @@
 //! Removes a client whose account is too overloaded to accept the room's stanzas.
 //!
 //! The client has missed stanzas, and must find out by being outside the room. But after a crash, its node may resend
-//! its join, which would admit it again unnoticed. The room therefore stores that join as revoked.
+//! its join, which would admit it again unnoticed. The room therefore stores that join as revoked. So does a kick
+//! or a ban.
 
 use rookery_stanza::Jid;
 
 use super::join::RESENT_JOIN_WINDOW_MS;
+use super::occupants::OccupantClient;
 use super::record::RevokedJoin;
 use super::step::RoomInputOutcome;
 use super::{IncomingRoomStanza, Room};
@@ -21,17 +23,29 @@ impl Room {
         now: u64,
         step: &mut RoomInputOutcome,
     ) {
-        let join = self.client(jid).map(|client| RevokedJoin {
+        let client = self.client(jid).cloned();
+        self.remove_lost_client(jid, step);
+        if let Some(client) = client {
+            self.revoke_join(&client, now, step);
+        }
+    }
+
+    /// Revokes the join of a client that has been removed, if it may still be resent.
+    pub(super) fn revoke_join(
+        &mut self,
+        client: &OccupantClient,
+        now: u64,
+        step: &mut RoomInputOutcome,
+    ) {
+        let join = RevokedJoin {
             number: client.join_number,
             joined_at: client.joined_at,
-        });
-        self.remove_lost_client(jid, step);
-        let may_be_resent =
-            |it: &RevokedJoin| it.number > 0 && now < it.joined_at + RESENT_JOIN_WINDOW_MS;
-        // An empty room has no progress record.
-        let Some(join) = join.filter(|it| may_be_resent(it) && !self.occupants.is_empty()) else {
-            return;
         };
+        let may_be_resent = join.number > 0 && now < join.joined_at + RESENT_JOIN_WINDOW_MS;
+        // An empty room has no progress record.
+        if !may_be_resent || self.occupants.is_empty() {
+            return;
+        }
         let revoked = &mut self.checkpoint.revoked_joins;
         if revoked.len() == MAX_REVOKED_JOINS {
             revoked.remove(0);

@@ -125,6 +125,7 @@ impl Room {
             .or_else(|| self.occupant_or_follower(nick))?;
         for client in &occupant.clients {
             split.main.remove(OccupantRecord::KIND, client.jid.as_str());
+            self.revoke_join(client, self.time, split.main);
         }
         let goodbye = presence::unavailable();
         let note = MucPresenceAnnotations {

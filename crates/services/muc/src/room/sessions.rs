@@ -150,17 +150,24 @@ mod tests {
         Jid::parse("romeo@example.com/phone").unwrap()
     }
 
-    /// Sends a room one presence for each (type, session id) pair, `interval` milliseconds apart.
-    /// Returns the session that ends up in the room, and whether the room requested a check that it
-    /// still exists.
-    fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
+    fn room() -> Room {
         let config = SharedRoomConfig {
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),
             secret: vec![7; 32],
             searchable: rookery_lifecycle::DomainSet::default(),
         };
+        Room::new(
+            Jid::parse("cave@rooms.example").unwrap().bare(),
+            Arc::new(config),
+        )
+    }
+
+    /// Sends a room one presence for each (type, session id) pair, `interval` milliseconds apart.
+    /// Returns the session that ends up in the room, and whether the room requested a check that it
+    /// still exists.
+    fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
         let to = Jid::parse("cave@rooms.example/romeo").unwrap();
-        let mut room = Room::new(to.bare(), Arc::new(config));
+        let mut room = room();
         let mut is_checked = false;
         for (now, (kind, session)) in (1..).map(|it| it * interval).zip(presences) {
             let mut stanza = Stanza::presence(*kind)
@@ -208,6 +215,43 @@ mod tests {
         assert_eq!(play(&late, 1), (Some(SessionId(2)), true));
         assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS), (None, true));
         assert_eq!(play(&[(JOIN, 2), (BOUNCE, 0)], 1), (None, false));
+    }
+
+    #[test]
+    fn a_resent_join_does_not_undo_a_kick() {
+        let mut room = room();
+        let join = |user| {
+            format!(
+                "<presence from='{user}@example.com/phone' to='cave@rooms.example/{user}'><x xmlns='{}'/></presence>",
+                ns::MUC
+            )
+        };
+        let request = |kind, payload| {
+            format!(
+                "<iq type='set' id='1' from='juliet@example.com/phone' to='cave@rooms.example'><query xmlns='{}#{kind}'>{payload}</query></iq>",
+                ns::MUC
+            )
+        };
+        for (xml, count, is_inside) in [
+            (join("juliet"), 2, false),
+            (
+                request("owner", "<x xmlns='jabber:x:data' type='submit'/>"),
+                4,
+                false,
+            ),
+            (join("romeo"), 6, true),
+            (
+                request("admin", "<item nick='romeo' role='none'/>"),
+                8,
+                false,
+            ),
+            (join("romeo"), 6, false),
+            (join("romeo"), 10, true),
+        ] {
+            let stanza = Stanza::parse_trusted(xml.into()).unwrap();
+            room.handle(stanza, Some(StanzaDedupId { session: 1, count }), 1);
+            assert_eq!(room.client(&romeo()).is_some(), is_inside, "{count}");
+        }
     }
 
     #[test]
