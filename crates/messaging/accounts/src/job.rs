@@ -105,7 +105,7 @@ impl AccountStoreJob {
                 self.read = Some(UnackedMessagesPageRequest { after: *after });
             }
             AccountStoreOperation::ReadRooms(query) => self.room_read = Some(std::mem::take(query)),
-            AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
+            AccountStoreOperation::AwaitConfirmations(_) => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
                 self.summarizes_log = true;
             }

@@ -99,3 +99,19 @@ fn a_joined_subscriber_confirms_the_last_message_of_a_quiet_room() {
         assert_eq!(sim.wrappers_read(), before);
     });
 }
+
+/// Regression: the session waited for the write of its positions, and was lost with them.
+#[test]
+fn the_store_is_away_when_a_subscribers_session_is_saved() {
+    run_scenario(ONE_NODE, async |sim| {
+        sim.create_followed_rooms().await;
+        let phone = sim.log_in("romeo/one", 0).await;
+        sim.subscribe(phone).await;
+        sim.owner_posts(0);
+        sim.settle(Duration::from_secs(2)).await;
+        sim.restart_all();
+        sim.run_for(150).await;
+        sim.take_store_away(Duration::from_secs(20));
+        sim.end_round().await;
+    });
+}

@@ -77,6 +77,7 @@ impl Account {
                 self.deliver_page(page, cx, step);
             }
             (AccountStoreOperation::Read(_), _) => self.page_failed(),
+            (AccountStoreOperation::AwaitConfirmations(id), _) => self.allow_move(id, step),
             (AccountStoreOperation::ReadRooms(_), StoreOperationResult::RoomPage(page)) => {
                 self.rooms_read(Some(&page), cx, step);
             }

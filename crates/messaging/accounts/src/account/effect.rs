@@ -129,7 +129,7 @@ pub(crate) enum AccountStoreOperation {
     /// Read a page of unread messages from the logs of subscribed rooms.
     ReadRooms(Box<UnreadQuery>),
     /// Wait until the message log has recorded all messages that clients have confirmed so far.
-    AwaitConfirmations,
+    AwaitConfirmations(SessionId),
     /// Read the archive's range and the undelivered messages, for a session that has just bound (XEP-0386).
     SummarizeLog(SessionKey),
     /// Summarise the message log for a request about offline messages (XEP-0013).

@@ -350,14 +350,19 @@ impl Account {
     /// Stops the deliveries to a session that moves to another node, or is saved.
     fn prepare_move(&mut self, id: SessionId, step: &mut AccountInputOutcome) {
         self.suspend(id);
-        self.store_room_positions(step);
         // Before the session may move, wait until its client's delivery confirmations are
         // in the message log. The account may follow the session to the other node, which
         // would otherwise deliver those messages again.
         step.write(StoreOperationWithEffects::new(
-            AccountStoreOperation::AwaitConfirmations,
+            AccountStoreOperation::AwaitConfirmations(id),
         ));
+    }
+
+    /// Lets a suspended session move, once its confirmations are stored.
+    fn allow_move(&mut self, id: SessionId, step: &mut AccountInputOutcome) {
         step.next_effects().push(AccountEffect::Suspended(id));
+        // The session carries the positions, so it need not wait for this write.
+        self.store_room_positions(step);
     }
 
     /// Whether the account exists, either in the store or as an anonymous login.

@@ -86,7 +86,7 @@ impl StoreJobResults {
                 .room_page
                 .take()
                 .map_or(StoreOperationResult::Failed, StoreOperationResult::RoomPage),
-            AccountStoreOperation::AwaitConfirmations => StoreOperationResult::Done,
+            AccountStoreOperation::AwaitConfirmations(_) => StoreOperationResult::Done,
             AccountStoreOperation::Read(_) => match self.page.take() {
                 Some(Ok(page)) => StoreOperationResult::Page(page),
                 Some(Err(_)) | None => StoreOperationResult::Failed,

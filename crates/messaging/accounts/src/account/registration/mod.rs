@@ -50,7 +50,7 @@ impl Account {
         let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;
         message.room_positions = self.saved_room_positions(id);
-        message.room_confirmations = self.saved_room_confirmations();
+        message.room_confirmations = self.saved_room_confirmations(session);
         message.deferred_pushes = session::write_pushes(self.saved_pushes(session));
         let state = message.to_record();
         Some((

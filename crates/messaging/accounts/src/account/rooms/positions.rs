@@ -229,10 +229,15 @@ impl RoomPositions {
     }
 
     /// The account's positions that another home may not find in the store.
-    pub(super) fn unstored_confirmations(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn unstored_confirmations(
+        &self,
+        may_be_writing: bool,
+    ) -> impl Iterator<Item = (u64, u64)> {
         self.rooms
             .iter()
-            .filter(|(_, it)| self.has_failed_write || it.confirmed != it.stored)
+            .filter(move |(_, it)| {
+                may_be_writing || self.has_failed_write || it.confirmed != it.stored
+            })
             .map(|(room, it)| (*room, it.confirmed))
     }
 

@@ -8,7 +8,7 @@ use rookery_extension::RoomServices;
 use rookery_stanza::StoredMessageId;
 
 use super::feed::can_be_fed;
-use super::positions::{ReadState, RoomPositions, TimerState};
+use super::positions::{ReadState, TimerState};
 use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
@@ -78,10 +78,13 @@ impl Account {
         }
     }
 
-    pub(in crate::account) fn saved_room_confirmations(&self) -> BTreeMap<u64, u64> {
-        let rooms = self.rooms.as_deref().into_iter();
-        rooms
-            .flat_map(RoomPositions::unstored_confirmations)
+    pub(in crate::account) fn saved_room_confirmations(
+        &self,
+        session: &AccountSession,
+    ) -> BTreeMap<u64, u64> {
+        self.rooms
+            .iter()
+            .flat_map(|it| it.unstored_confirmations(session.suspended))
             .collect()
     }
 
