@@ -27,6 +27,11 @@ impl OccupantPositions {
             .into_iter()
             .flat_map(DeferredStanzas::first_in_logs)
         {
+            // `received` forgets a room that the client has left.
+            positions
+                .0
+                .entry(BareJid::from_prepared(room.as_str()))
+                .or_insert(first);
             positions.stay_before(room.as_str(), first);
         }
         positions

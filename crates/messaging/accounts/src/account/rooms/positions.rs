@@ -74,6 +74,8 @@ pub(super) struct SessionFeed {
     behind: RoomsToRead,
     /// The room and sort key of each message beyond `sent` that the session got as an occupant.
     joined: BTreeSet<(u64, u64)>,
+    /// The last message that the client has read as an occupant, by room. The session reports it when it ends.
+    pub(super) final_positions: BTreeMap<u64, u64>,
 }
 
 impl SessionFeed {
@@ -186,6 +188,9 @@ impl RoomPositions {
         {
             sent.entry(room)
                 .and_modify(|it| *it = order.saturating_sub(1).min(*it));
+        }
+        for (room, last) in &feed.final_positions {
+            sent.entry(*room).and_modify(|it| *it = (*last).min(*it));
         }
         for (room, order) in sent {
             self.raise_confirmed(room, order.min(limit(room)));
@@ -317,5 +322,19 @@ impl RoomPositions {
 impl RoomPosition {
     fn raise_stored(&mut self, order: u64) {
         (self.stored, self.confirmed) = (order.max(self.stored), order.max(self.confirmed));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaving_a_room_confirms_nothing_beyond_the_sessions_final_position() {
+        let (mut positions, session, room) = (RoomPositions::default(), SessionId(1), 7);
+        positions.feed(session).advance(room, 30);
+        positions.feed(session).final_positions.insert(room, 20);
+        positions.confirm_skipped(session, |_| u64::MAX);
+        assert_eq!(positions.rooms[&room].confirmed, 20);
     }
 }

@@ -36,6 +36,7 @@ impl Account {
             rooms.confirm_skipped(session, |room| {
                 as_occupant.get(&room).copied().unwrap_or_default()
             });
+            rooms.feed(session).final_positions.extend(as_occupant);
         }
     }
 
