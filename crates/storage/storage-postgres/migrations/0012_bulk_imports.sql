@@ -62,10 +62,11 @@ CREATE FUNCTION rookery.import_logs(
     words_highs bigint[], words_lows bigint[], conversations integer[], origins integer[],
     correspondents text[], payloads bytea[], are_archived boolean[], resource_lists bytea[]
 ) RETURNS boolean LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan
-SET enable_hashjoin = off SET enable_mergejoin = off SET work_mem = '16MB' AS $$
+SET work_mem = '16MB' AS $$
 DECLARE
     ids bigint[];
     newest_keys bigint[];
+    added record;
 BEGIN
     LOOP
         SELECT array_agg(coalesce(id, 0) ORDER BY number), array_agg(coalesce(newest_key, -1) ORDER BY number)
@@ -107,17 +108,10 @@ BEGIN
         SELECT ids[log_number], dedup_session, dedup_count, sort_key, salt
         FROM new WHERE foreign_id IS NULL AND sort_key >= rookery.key_at((end_keys[log_number] >> 20) - 3600000)
     )
-    UPDATE rookery.logs SET
-        newest_foreign_key = greatest(newest_foreign_key, added.newest_foreign),
-        last_key = greatest(last_key, end_keys[log_number]),
-        last_salt = CASE WHEN last_key >= end_keys[log_number] THEN last_salt ELSE end_salts[log_number] END,
-        first_key = coalesce(first_key, sort_keys[added.first_archived]),
-        first_salt = coalesce(first_salt, salts[added.first_archived]),
-        newest_key = coalesce(sort_keys[added.last_archived], newest_key),
-        newest_salt = coalesce(salts[added.last_archived], newest_salt),
-        archived_rows = archived_rows + added.archived,
-        oldest_stored_key = coalesce(oldest_stored_key, sort_keys[added.first_archived]),
-        max_key_lead = greatest(max_key_lead, added.key_lead)
+    SELECT array_agg(log_number) AS numbers, array_agg(ids[log_number]) AS logs, array_agg(first_archived) AS firsts,
+        array_agg(last_archived) AS lasts, array_agg(archived) AS counts, array_agg(newest_foreign) AS foreign_keys,
+        array_agg(key_lead) AS key_leads
+    INTO added
     FROM (
         SELECT log_number, min(number) FILTER (WHERE is_archived) AS first_archived,
             max(number) FILTER (WHERE is_archived) AS last_archived,
@@ -129,8 +123,21 @@ BEGIN
             -- A log without new messages also gets its last id.
             UNION ALL SELECT generate_series(1, cardinality(ids)), NULL, NULL, NULL, NULL, NULL
         ) AS messages GROUP BY log_number
-    ) AS added
-    WHERE id = ids[log_number];
+    ) AS totals;
+
+    -- With outdated statistics, a join would read all logs.
+    UPDATE rookery.logs SET (
+        last_key, last_salt, first_key, first_salt, newest_key, newest_salt, archived_rows, oldest_stored_key,
+        newest_foreign_key, max_key_lead
+    ) = (
+        SELECT greatest(last_key, end_keys[added.numbers[nth]]),
+            CASE WHEN last_key >= end_keys[added.numbers[nth]] THEN last_salt ELSE end_salts[added.numbers[nth]] END,
+            coalesce(first_key, sort_keys[added.firsts[nth]]), coalesce(first_salt, salts[added.firsts[nth]]),
+            coalesce(sort_keys[added.lasts[nth]], newest_key), coalesce(salts[added.lasts[nth]], newest_salt),
+            archived_rows + added.counts[nth], coalesce(oldest_stored_key, sort_keys[added.firsts[nth]]),
+            greatest(newest_foreign_key, added.foreign_keys[nth]), greatest(max_key_lead, added.key_leads[nth])
+        FROM (SELECT array_position(added.logs, id) AS nth OFFSET 0) AS _
+    ) WHERE id = ANY (ids);
     RETURN true;
 END $$;
 
