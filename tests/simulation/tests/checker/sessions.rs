@@ -43,8 +43,6 @@ pub(super) struct TrackedSession {
     may_end: bool,
     /// Whether its client has lost its connection.
     is_away: bool,
-    /// Whether the session has told its account so. One that has moved or was restored waits a few seconds.
-    has_reported_away: bool,
     /// Whether the session's priority is non-negative, so that it gets messages to the bare JID. The first value is
     /// from the client's last presence, the second from the last one that the server broadcast.
     takes: (bool, Option<bool>),
@@ -107,7 +105,6 @@ impl Checker {
             is_bound: false,
             may_end: false,
             is_away: false,
-            has_reported_away: false,
             takes: (false, Some(false)),
             broadcast_after: 0,
         };
@@ -178,7 +175,7 @@ impl Checker {
         let is_there =
             |it: &&mut TrackedSession| it.is_in_transit || it.node.is_none_or(|it| it == node);
         if let Some(session) = self.sessions.get_mut(&stream).filter(is_there) {
-            (session.is_away, session.has_reported_away) = (is_away, is_away);
+            session.is_away = is_away;
             session.has_arrived_at(node);
         }
     }
@@ -350,11 +347,5 @@ impl Checker {
     pub(super) fn is_attended(&self, account: &BareJid) -> bool {
         self.of(account)
             .any(|(_, session)| !session.is_away && session.takes() != Some(false))
-    }
-
-    /// Like [`Self::is_attended`], but as far as the sessions have reported to the account.
-    pub(super) fn seems_attended(&self, account: &BareJid) -> bool {
-        self.of(account)
-            .any(|(_, it)| !it.has_reported_away && it.takes() != Some(false))
     }
 }

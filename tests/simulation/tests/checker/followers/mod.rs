@@ -132,7 +132,7 @@ impl Checker {
                     .is_some_and(|it| it.jid.bare() == follower.account && it.takes() == Some(true))
             };
             // Exception: no push notification for a message that the account has refused or could not be loaded for,
-            // or that came just before a crash, while a session still seemed connected.
+            // or that went to a connected session just before a crash.
             let is_excused = |number| {
                 let since = self.faults.sent.get(&number).copied();
                 self.faults

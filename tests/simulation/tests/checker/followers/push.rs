@@ -124,7 +124,7 @@ impl Checker {
 
     /// Records a message to a follower's room.
     pub(crate) fn sends_to_follower(&mut self, follower: &Follower, number: u64, is_offline: bool) {
-        let is_attended = self.seems_attended(&follower.account);
+        let is_attended = self.is_attended(&follower.account);
         let tracked = self.followers.of(follower);
         if let PhoneState::Left(first) = &mut tracked.phone {
             first.get_or_insert(number);
