@@ -22,7 +22,7 @@ pub struct Journal {
     path: PathBuf,
 }
 
-/// What a pass has stored for an owner.
+/// An owner's state after a pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OwnerState {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rookery_import_stream::{Omission, Report};
 use serde::Serialize;
 
-/// What a pass has found and done. After an error, it has the findings so far.
+/// The findings and changes of a pass. After an error, it has the findings so far.
 #[derive(Debug, Default, Serialize)]
 pub struct Outcome {
     /// The findings about the source.
@@ -13,7 +13,7 @@ pub struct Outcome {
     pub report: Report,
     /// The owners that were left alone, by reason.
     pub conflicts: BTreeMap<&'static str, Omission>,
-    /// What this pass has changed.
+    /// The changes of this pass.
     pub changes: Changes,
     /// The counts of the source beside those of the store, by plural noun. Empty unless the pass is complete.
     pub comparison: BTreeMap<&'static str, Comparison>,

@@ -71,7 +71,7 @@ pub struct ImportOptions {
     pub missing: Option<MissingOwners>,
 }
 
-/// What happens to imported accounts and rooms that the source no longer has.
+/// Action for imported accounts and rooms that the source no longer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingOwners {
     /// They are deleted.
@@ -80,7 +80,7 @@ pub enum MissingOwners {
     Keep,
 }
 
-/// What all steps of a pass need.
+/// Settings and keys that all steps of a pass share.
 pub(crate) struct Context<'a> {
     pub(crate) config: &'a RookeryConfig,
     pub(crate) now: u64,

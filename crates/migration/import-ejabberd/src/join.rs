@@ -12,7 +12,7 @@ use crate::account::{self, PrivacyItem};
 use crate::output::{Converted, Output, Pending};
 use crate::{pubsub, room};
 
-/// What the parts of a group have in common.
+/// The key by which rows are joined.
 #[derive(Clone, Copy, Hash)]
 pub(crate) enum Key<'a> {
     Login(&'a str),

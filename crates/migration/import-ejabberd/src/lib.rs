@@ -25,7 +25,7 @@ pub use mnesia::{is_dump, read_dump, read_dump_bytes};
 pub use sql::read_sql;
 pub use term::{Term, parse_term};
 
-/// What the source does not tell.
+/// Settings that the source lacks.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The host of a database without `server_host`, unless it evidently belongs to one of `hosts`.

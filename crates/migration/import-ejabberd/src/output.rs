@@ -21,7 +21,7 @@ pub(crate) enum Fault {
 
 pub(crate) type Converted = Result<(), Fault>;
 
-/// What is kept until all rows are read.
+/// State that is kept until all rows are read.
 #[derive(Default)]
 pub(crate) struct Pending {
     pub(crate) parts: Sorter,

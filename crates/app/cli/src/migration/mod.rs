@@ -39,7 +39,7 @@ pub(crate) struct ImportArgs {
     /// Replace accounts and rooms that exist already, or have changed here since an earlier pass
     #[arg(long)]
     overwrite: bool,
-    /// What happens to imported accounts and rooms that the source no longer has [default: delete, but stop if they are most of a domain's]
+    /// Action for imported accounts and rooms that the source no longer has [default: delete, but stop if they are most of a domain's]
     #[arg(long, value_enum)]
     missing: Option<Missing>,
     /// The host of an ejabberd database that has no server_host column

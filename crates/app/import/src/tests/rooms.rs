@@ -1,4 +1,4 @@
-//! What an imported room discloses, and what it remembers across passes.
+//! Privacy of imported rooms, and their records in later passes.
 
 use std::sync::Arc;
 
