@@ -67,6 +67,34 @@ fn a_phone_loses_its_connection_before_it_rejoins() {
     }
 }
 
+/// Regression: the notification waited in the memory of a session that still expected its client.
+#[test]
+fn a_node_crashes_before_a_restored_session_resumes() {
+    for (is_joined, is_subscriber) in [(true, false), (false, true), (true, true)] {
+        run_scenario(ONE_NODE, async |sim| {
+            sim.create_followed_rooms().await;
+            let phone = sim.log_in("nurse/one", 0).await;
+            if is_subscriber {
+                sim.subscribe(phone).await;
+            }
+            if is_joined {
+                sim.join_as_phone(phone).await;
+            }
+            sim.stay_offline(phone);
+            sim.restart_all();
+            sim.until_nodes_serve().await;
+            sim.run_for(200).await;
+            sim.owner_posts(0);
+            sim.run_for(200).await;
+            // After an orderly stop, the room does not send the message again.
+            sim.restart_all();
+            sim.until_nodes_serve().await;
+            sim.crash(0);
+            sim.end_round().await;
+        });
+    }
+}
+
 /// Regression: the next home did not know that the old one had deferred the notification.
 #[test]
 fn a_home_moves_with_a_subscribers_deferred_push() {

@@ -42,6 +42,16 @@ impl AccountSession {
         is_seen && self.is_active() && !self.is_away()
     }
 
+    /// Whether the client has yet to come back to a session that has moved.
+    pub(super) fn is_absent_after_move(&self) -> bool {
+        self.has_moved && !self.is_resuming
+    }
+
+    /// Whether the client has a connection, as far as the account knows.
+    pub(super) fn seems_connected(&self) -> bool {
+        !(self.is_detached() || self.is_held() || self.suspended || self.is_absent_after_move())
+    }
+
     /// Whether the session's presence is `away` or `xa` (RFC 6121 §4.7.2.1).
     pub(super) fn is_away(&self) -> bool {
         let presence = self.presence.as_ref().map(|presence| &presence.stanza);
@@ -105,7 +115,7 @@ impl Account {
         let has_resumed = session.detached || session.suspended;
         (session.detached, session.client_state) = (false, state);
         session.detached_at = None;
-        (session.suspended, session.is_resuming) = (false, false);
+        (session.suspended, session.has_moved, session.is_resuming) = (false, false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
         if has_resumed {

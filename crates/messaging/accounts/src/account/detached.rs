@@ -27,7 +27,7 @@ impl Account {
         };
         self.owed.allow_renotify(session);
         let was_connected = !session.detached;
-        (session.detached, session.suspended) = (true, false);
+        (session.detached, session.suspended, session.has_moved) = (true, false, false);
         session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
@@ -92,7 +92,8 @@ impl Account {
         };
         !self.sessions.iter().any(|session| {
             let is_own = session.directed_recipients.contains(from);
-            is_own || (session.is_attended(cx) && session.nickname_in(from).is_some())
+            let is_reading = session.is_attended(cx) && !session.is_absent_after_move();
+            is_own || (is_reading && session.nickname_in(from).is_some())
         })
     }
 

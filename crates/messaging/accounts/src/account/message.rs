@@ -49,7 +49,10 @@ impl Account {
             }
         }
         match self.recipients(&stanza, kind, cx) {
-            MessageRecipients::Sessions(to) => self.message_for(to, stanza, arrival, cx, step),
+            MessageRecipients::Sessions(to) => {
+                self.wake_after_move(&stanza, cx, step);
+                self.message_for(to, stanza, arrival, cx, step);
+            }
             MessageRecipients::Bounce => {
                 self.wake_for_bounced(&stanza, cx, step);
                 step.next_effects()

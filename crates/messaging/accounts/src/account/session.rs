@@ -70,6 +70,8 @@ pub(crate) struct AccountSession {
     /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
     /// there, or the move is cancelled.
     pub(super) suspended: bool,
+    /// Whether the session has moved or was restored, and has not yet resumed or reported that its client is away.
+    pub(super) has_moved: bool,
     /// The session's feature state. Allocated on first use, because few sessions have any.
     pub(super) features: Option<Box<SessionFeatureState>>,
     /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
@@ -140,6 +142,7 @@ impl AccountSession {
             client_state: ClientState::Active,
             attention: ClientActivityState::default(),
             suspended: false,
+            has_moved: false,
             features: None,
             after: None,
             unconfirmed: ClientUnackedMessageIds::default(),

@@ -112,6 +112,7 @@ impl Account {
                 for row in unconfirmed {
                     session.unconfirmed.add(row);
                 }
+                session.has_moved |= session.suspended && !session.detached;
                 session.suspended = is_suspended;
             }
         }

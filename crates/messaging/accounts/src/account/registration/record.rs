@@ -86,6 +86,8 @@ pub(super) struct AccountSessionRecord {
     /// The room messages that need a push notification if the session turns out to be disconnected.
     #[prost(message, repeated, tag = "27")]
     pub(super) deferred_pushes: Vec<DeferredPushRecord>,
+    #[prost(bool, tag = "28")]
+    pub(super) has_moved: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -302,6 +304,7 @@ mod tests {
             room_confirmations: [].into(),
             credential_version: None,
             detached_at: None,
+            has_moved: false,
             is_internal: false,
         }
     }

@@ -67,6 +67,7 @@ pub(super) fn write(
         room_confirmations: [].into(),
         credential_version: session.credential_version,
         detached_at: session.detached_at,
+        has_moved: session.has_moved || (session.suspended && !session.detached),
         is_internal: session.credential_version.is_none(),
     }
 }
@@ -85,6 +86,7 @@ pub(super) fn read(
     session.directed_recipients = shared.collect::<Result<_, _>>()?;
     session.detached = message.detached;
     session.detached_at = message.detached_at;
+    session.has_moved = message.has_moved;
     session.credential_version = message.credential_version;
     session.after = message.after.map(StoredMessageId::from);
     if message.inactive {

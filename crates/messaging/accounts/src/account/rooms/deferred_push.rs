@@ -51,7 +51,7 @@ impl Account {
     pub(super) fn defer_wake(&mut self, phone: &Jid, message: &Stanza, nick: Option<&str>) {
         if let Some((session, room)) = self.sessions.at_mut(phone).zip(message.from.as_ref())
             && session.presence.is_some()
-            && !(session.is_detached() || session.is_held() || session.suspended)
+            && session.seems_connected()
             && session.nickname_in(room).is_none()
         {
             session.deferred_pushes.add(DeferredPush {

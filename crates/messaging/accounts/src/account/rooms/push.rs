@@ -33,10 +33,8 @@ impl AccountSessionsView for FollowerSessions<'_> {
                 .joined
                 .iter()
                 .any(|it| session.key.jid.resource() == Some(it));
-            let is_connected =
-                is_joined || !(session.is_detached() || session.is_held() || session.suspended);
             look(SessionView {
-                is_connected,
+                is_connected: is_joined || session.seems_connected(),
                 ..session.view()
             });
         }
@@ -205,6 +203,31 @@ impl Account {
         }
     }
 
+    /// Wakes a phone for a room message to its moved session. The session would report the message only when it stops
+    /// waiting for the client, and a crash before that would lose the notification.
+    pub(in crate::account) fn wake_after_move(
+        &mut self,
+        message: &Stanza,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let is_meant = |it: &&AccountSession| {
+            it.is_absent_after_move() && message.to.as_ref() == Some(&it.key.jid)
+        };
+        let session = self.sessions.iter().find(is_meant);
+        if let Some(session) = session
+            && self.is_for_absent_phone(message, cx)
+        {
+            let nick = message.from.as_ref().and_then(|it| session.nickname_in(it));
+            self.push_missed(
+                std::slice::from_ref(message),
+                nick.map(str::to_owned),
+                cx,
+                step,
+            );
+        }
+    }
+
     fn is_for_absent_phone(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let (Some(from), Some(to), Some(_)) =
             (&message.from, &message.to, StanzaId::of_room(message))
@@ -234,7 +257,7 @@ impl Account {
     pub(super) fn has_active_reader(&self, cx: &AccountInputContext<'_>) -> bool {
         self.sessions
             .iter()
-            .any(|it| can_be_fed(it) && it.is_attended(cx))
+            .any(|it| can_be_fed(it) && it.seems_connected() && it.is_attended(cx))
     }
 
     fn push_room_messages(
