@@ -234,7 +234,7 @@ impl Connection {
         // request that has several.
         let messages = self
             .client
-            .simple_query("SELECT WHERE rookery.await_standby()")
+            .simple_query("SELECT WHERE rookery.has_only_standbys() OR rookery.await_standby()")
             .await?;
         Ok(messages
             .iter()

@@ -99,6 +99,50 @@ async fn thirty_logins_take_three_statements() {
 
 #[tokio::test]
 #[ignore = "cluster tier"]
+async fn the_later_of_two_homes_in_one_batch_wins() {
+    let fixture = Fixture::new().await;
+    create(&fixture.store, 1).await;
+    // The first batch creates the log.
+    for epochs in [[2, 1], [3, 4], [6, 5]] {
+        let opened = join_all(epochs.map(|epoch| load(&fixture.store, 0, epoch))).await;
+        let later = usize::from(epochs[0] < epochs[1]);
+        assert_eq!(opened[later], "[] owed 0");
+        assert_eq!(
+            opened[1 - later],
+            format!("Fenced {{ epoch: {} }}", epochs[later])
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "cluster tier"]
+async fn an_open_finds_its_records_behind_any_number_of_others() {
+    let fixture = Fixture::new().await;
+    let store = &fixture.store;
+    create(store, 100).await;
+    for number in [0, 62, 63, 64, 99] {
+        let other = |name: u64| AccountRecordWrite::Put {
+            kind: "avatar",
+            name: name.to_string(),
+            value: Vec::new(),
+            terms: Vec::new(),
+        };
+        let update = AccountRecordUpdate {
+            account: user(number),
+            writes: (0..number).map(other).collect(),
+            limit: u64::MAX,
+        };
+        store
+            .update_data(update, WriteFencingToken::NONE)
+            .await
+            .unwrap();
+        put(store, number, 0, u64::MAX).await.unwrap();
+        assert_eq!(load(store, number, 1).await, format!("[{number}] owed 0"));
+    }
+}
+
+#[tokio::test]
+#[ignore = "cluster tier"]
 async fn each_request_of_a_batch_has_its_own_outcome() {
     use RecordUpdateOutcome::{Done, NoSuchAccount, QuotaExceeded};
 

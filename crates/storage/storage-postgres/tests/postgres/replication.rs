@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use rookery_storage::ClusterBootstrapStore;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage_postgres::{PostgresConfig, PostgresDurability};
+use rookery_storage_postgres::{PostgresConfig, PostgresDurability, connect_to};
 use rookery_testkit::Postgres;
 
 use crate::fixture::{
@@ -79,6 +79,44 @@ async fn only_a_standby_confirms_a_commit() {
         &hasty,
     ))
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_session_notices_each_change_of_the_receivers_at_once() {
+    let primary = primary_with_slot_and_directory();
+    let mut standby = primary.add_synchronous_standby().unwrap();
+    let (client, io) = connect_to(&primary.url()).await.unwrap().unwrap();
+    let with_receivers = async |count: usize| {
+        let connected = format!("SELECT count(*) = {count} FROM pg_stat_replication");
+        primary.wait_for(&connected).unwrap();
+        let query = "SELECT rookery.has_only_standbys() FROM pg_stat_clear_snapshot()";
+        client
+            .query_one(query, &[])
+            .await
+            .unwrap()
+            .get::<_, bool>(0)
+    };
+    let _store = open(&config(&primary)).await;
+    let checks = async {
+        // The time stands still in a transaction, so the remembered answer does not expire.
+        client.batch_execute("BEGIN").await.unwrap();
+        assert!(with_receivers(1).await);
+        let archiver = receiver(&primary, "pg_receivewal", &["--directory=wal"]);
+        assert!(!with_receivers(2).await);
+        drop(archiver);
+        assert!(with_receivers(1).await);
+        primary.set("synchronous_standby_names", "other").unwrap();
+        assert!(!with_receivers(1).await);
+        primary.set("synchronous_standby_names", "*").unwrap();
+        assert!(with_receivers(1).await);
+        standby.stop();
+        assert!(!with_receivers(0).await);
+    };
+    tokio::select! {
+        () = checks => {}
+        () = io => panic!("the connection has ended"),
+    }
 }
 
 /// With `pg_monitor`, an archiver's name does not matter.
