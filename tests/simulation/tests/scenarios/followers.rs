@@ -112,6 +112,28 @@ fn a_home_moves_with_a_subscribers_deferred_push() {
     });
 }
 
+/// Regression: an occupant's messages counted as confirmed ten seconds after it had left.
+#[test]
+fn a_subscriber_leaves_without_reading_and_loses_its_connection() {
+    for setup in [ONE_NODE, CLUSTER] {
+        run_scenario(setup, async |sim| {
+            sim.create_followed_rooms().await;
+            let phone = sim.log_in("nurse/one", 0).await;
+            sim.subscribe(phone).await;
+            sim.join_as_phone(phone).await;
+            sim.stall(phone);
+            sim.owner_posts(0);
+            sim.run_for(500).await;
+            sim.leave_as_phone(phone);
+            sim.run_for(22_000).await;
+            sim.cut(phone);
+            let before = sim.wrappers_read();
+            sim.log_in("nurse/two", 0).await;
+            assert_eq!(sim.wrappers_read(), before + 1);
+        });
+    }
+}
+
 /// Regression: only a later message of the room started the timer that confirms an occupant's messages.
 #[test]
 fn a_joined_subscriber_confirms_the_last_message_of_a_quiet_room() {

@@ -276,6 +276,10 @@ impl Simulator {
         self.settle(Duration::from_secs(1)).await;
     }
 
+    pub(crate) fn leave_as_phone(&mut self, client: usize) {
+        self.send_phone_presence(&self.follower(client), true);
+    }
+
     pub(crate) fn owner_posts(&mut self, node: usize) {
         self.post(Sender::Owner(node), &rooms()[1]);
     }

@@ -13,7 +13,7 @@ use crate::account::Account;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
 
-/// An occupant that is still connected this long after a message has received it.
+/// An occupant that is still connected this long after a message has received it. Leaving the room proves nothing.
 const OCCUPANT_CONFIRMATION_MS: u64 = 5 * 60_000;
 
 impl Account {
@@ -107,7 +107,9 @@ impl Account {
         undelivered: &[SessionDelivery],
     ) {
         if let Some(rooms) = &mut self.rooms {
-            let senders = undelivered.iter().filter_map(|it| it.stanza.from.as_ref());
+            // The feed has the unconfirmed wrappers.
+            let plain = undelivered.iter().filter(|it| it.recovery.row().is_none());
+            let senders = plain.filter_map(|it| it.stanza.from.as_ref());
             let open: BTreeSet<_> = senders
                 .chain(&ended.directed_recipients)
                 .map(|it| room_key(&it.bare()))
@@ -141,19 +143,11 @@ impl Account {
             let is_quiet = std::mem::take(&mut rooms.timer) == TimerState::AwaitingOccupant;
             let settled = StoredMessageId::order_at(now.saturating_sub(OCCUPANT_CONFIRMATION_MS));
             for session in self.sessions.iter().filter(|it| can_be_fed(it)) {
-                let joined: BTreeSet<_> = session
-                    .directed_recipients
-                    .iter()
-                    .map(|it| room_key(&it.bare()))
-                    .collect();
                 let recent = rooms.unconfirmed_after(session.key.id, settled);
-                rooms.confirm_skipped(session.key.id, |room| match room {
-                    _ if !joined.contains(&room) => u64::MAX,
-                    // Wait for the room's last message, to avoid a write at every expiry.
-                    _ if is_quiet && recent.contains(&room) => 0,
-                    _ => settled,
-                });
-                if !recent.is_disjoint(&joined) {
+                // Wait for the room's last message, to avoid a write at every expiry.
+                let waits = |room| is_quiet && recent.contains(&room);
+                rooms.confirm_skipped(session.key.id, |room| if waits(room) { 0 } else { settled });
+                if !recent.is_empty() {
                     rooms.timer = TimerState::AwaitingOccupant;
                 }
             }
