@@ -12,6 +12,7 @@ use rookery_delivery::{
     InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit, SenderKind, StanzaAndByteCount,
 };
 use rookery_lifecycle::{RefillRate, TokenBucket};
+use rookery_session::pacing::{self, JoinPacer, is_join};
 use rookery_stanza::{InvalidStanza, Stanza, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::Notify;
@@ -35,6 +36,9 @@ const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 /// checked only between batches.
 const DISPATCH_BATCH_SIZE: usize = 64;
 
+/// Maximum room joins of one stream in flight. The answers to more could overflow the queue that all of the peer's users share.
+const MAX_JOINS: usize = 16;
+
 /// A peer counts as active for this long after its last stanza. If a bidirectional stream that we opened breaks while
 /// the peer is active, we resume it, because the peer may have more stanzas for us.
 const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
@@ -53,6 +57,9 @@ pub(crate) struct StreamReceiveHalf {
     /// Stanzas that were read from the socket but not yet passed on for routing.
     buffered: VecDeque<InboundStanza>,
     buffered_bytes: usize,
+    joins: JoinPacer,
+    /// When to look again at the first buffered stanza, if it is a join that must wait.
+    join_retry_at: Option<Instant>,
     /// Limits the stanzas read per second.
     stanzas: Option<TokenBucket>,
     /// Limits the bytes read per second.
@@ -87,6 +94,8 @@ impl StreamReceiveHalf {
             stream_number,
             buffered: VecDeque::new(),
             buffered_bytes: 0,
+            joins: JoinPacer::new(context.clock.now()),
+            join_retry_at: None,
             stanzas: None,
             bytes: None,
             paused_until: None,
@@ -118,7 +127,11 @@ impl StreamReceiveHalf {
     /// in-flight stanzas. Never completes if the buffer is empty.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
         let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.credit));
+        let retry_at = self.join_retry_at;
         async move {
+            if let Some(at) = retry_at {
+                sleep_until(at).await;
+            }
             match held {
                 Some(credit) => wait_for_credit(&credit).await,
                 None => std::future::pending().await,
@@ -152,11 +165,21 @@ impl StreamReceiveHalf {
     /// Routes buffered stanzas until the limit of stanzas in processing is reached. Returns false
     /// if the peer has resumed the stream on another connection.
     pub(crate) fn dispatch(&mut self) -> bool {
+        self.join_retry_at = None;
         while !self.buffered.is_empty()
             && self.credit.is_within_limit()
             && self.credit.is_admitted()
         {
-            if !self.dispatch_first(DISPATCH_BATCH_SIZE) {
+            let now = self.context.clock.now();
+            let free = MAX_JOINS.saturating_sub(self.joins.in_flight(now));
+            let batch = self.buffered.iter().take(DISPATCH_BATCH_SIZE).enumerate();
+            let mut joins = batch.filter(|(_, it)| it.as_ref().is_ok_and(is_join));
+            let count = joins.nth(free).map_or(DISPATCH_BATCH_SIZE, |(at, _)| at);
+            if count == 0 {
+                self.join_retry_at = Some(now + pacing::POLL_INTERVAL);
+                break;
+            }
+            if !self.dispatch_first(count) {
                 return false;
             }
         }
@@ -191,7 +214,7 @@ impl StreamReceiveHalf {
         self.submit(stanzas)
     }
 
-    fn submit(&self, mut stanzas: Vec<Stanza>) -> bool {
+    fn submit(&mut self, mut stanzas: Vec<Stanza>) -> bool {
         if stanzas.is_empty() {
             return true;
         }
@@ -230,8 +253,11 @@ impl StreamReceiveHalf {
         };
         // Use the current time as the stanzas' arrival time. Accounts and rooms refuse stanzas that
         // are too old, and the time spent in this buffer should not count.
-        let permit = self.credit.take(load, self.context.clock.now().into_std());
-        let permit = permit.counted_on(&tracker);
+        let now = self.context.clock.now();
+        let mut permit = self.credit.take(load, now.into_std()).counted_on(&tracker);
+        for _ in brought.iter().filter(|(stanza, _)| is_join(stanza)) {
+            permit = self.joins.count(permit, now);
+        }
         drop(tracker);
         self.context.inlet.submit(brought, permit);
         true

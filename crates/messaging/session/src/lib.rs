@@ -24,7 +24,7 @@ mod lookup;
 mod managed;
 mod metrics;
 mod occupant_positions;
-mod pacing;
+pub mod pacing;
 mod port;
 mod positions;
 mod recent_messages;

@@ -1,4 +1,4 @@
-//! Paces a client's room joins by what it has read.
+//! Paces the room joins of a client or a remote server by what it has read.
 //!
 //! A join is small, and its answer is large: the occupants and the history. A client that joins all its rooms at once
 //! would otherwise overflow its own queue.
@@ -21,11 +21,11 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often waiting joins are looked at again.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Decides how many of a session's joins may proceed.
+/// Decides how many of a sender's joins may proceed.
 #[derive(Debug)]
-pub(crate) struct JoinPacer {
+pub struct JoinPacer {
     in_flight: InFlightCounter,
     /// The joins so far. The first few never wait.
     total: usize,
@@ -33,17 +33,32 @@ pub(crate) struct JoinPacer {
 }
 
 /// Whether a stanza asks to join a room (XEP-0045 §7.2.1).
-pub(crate) fn is_join(stanza: &Stanza) -> bool {
+pub fn is_join(stanza: &Stanza) -> bool {
     stanza.kind == StanzaType::Presence(PresenceType::Available) && stanza.has("x", MUC)
 }
 
 impl JoinPacer {
-    pub(crate) fn new(now: Instant) -> Self {
+    /// Creates a pacer without joins.
+    pub fn new(now: Instant) -> Self {
         Self {
             in_flight: InFlightCounter::default(),
             total: 0,
             last_at: now,
         }
+    }
+
+    /// The joins whose answers are not delivered yet. All are forgotten a second after the last.
+    pub fn in_flight(&mut self, now: Instant) -> usize {
+        if now - self.last_at >= ROOM_TIMEOUT && !self.in_flight.is_drained() {
+            self.in_flight = InFlightCounter::default();
+        }
+        self.in_flight.count()
+    }
+
+    /// Counts one join until the returned permit is dropped.
+    pub fn count(&mut self, permit: FlowControlPermit, now: Instant) -> FlowControlPermit {
+        (self.total, self.last_at) = (self.total + 1, now);
+        permit.counted_on(&self.in_flight)
     }
 
     /// Removes and returns the stanzas from the first join that must wait. The returned permit is for the others.
@@ -56,19 +71,15 @@ impl JoinPacer {
         now: Instant,
     ) -> (FlowControlPermit, Vec<Stanza>) {
         let waited = now - self.last_at;
-        if waited >= ROOM_TIMEOUT {
-            self.in_flight = InFlightCounter::default();
-        }
         let must_read = is_behind && self.total >= MAX_JOINS && waited < CLIENT_TIMEOUT;
         for at in 0..stanzas.len() {
             if !stanzas.get(at).is_some_and(is_join) {
                 continue;
             }
-            if must_read || self.in_flight.count() >= MAX_JOINS {
+            if must_read || self.in_flight(now) >= MAX_JOINS {
                 return (permit, stanzas.split_off(at));
             }
-            permit = permit.counted_on(&self.in_flight);
-            (self.total, self.last_at) = (self.total + 1, now);
+            permit = self.count(permit, now);
         }
         (permit, Vec::new())
     }
