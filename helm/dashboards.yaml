@@ -510,6 +510,7 @@ node:
         unit: short
         queries:
           sessions: sum(rookery_sessions_behind)
+          sessions with one-to-one messages: sum(rookery_sessions_backlogged)
           messages read per second: sum(rate(rookery_session_catch_up_messages_total[$__rate_interval]))
     Connections:
       - title: Connections

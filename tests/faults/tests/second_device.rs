@@ -134,3 +134,30 @@ async fn a_client_that_pauses_gets_messages_and_carbons_in_order_xep_0280() {
         check(&slow.element().await.unwrap(), &mut count);
     }
 }
+
+#[tokio::test]
+async fn a_gauge_counts_an_only_client_until_it_has_caught_up() {
+    const BACKLOGGED: &str = "rookery_sessions_backlogged";
+    let options = ServerOptions {
+        extra: "[router]\nwindow_bytes = 131072\n".to_owned(),
+        ..with_accounts(&["romeo", "juliet"])
+    };
+    let server = Server::start(options).await.unwrap();
+    let trust = server.trust(&[]).unwrap();
+    let mut slow = SmClient::log_in(&server, &trust, "juliet").await.unwrap();
+    slow.client.send(enable_carbons()).await.unwrap();
+    while slow.next().await.unwrap().name() != "iq" {}
+    let mut romeo = available(&server, "romeo", 0).await;
+    for number in 0..MESSAGES {
+        let text = text(number, 2000);
+        let message =
+            format!("<message type='chat' to='juliet@localhost'><body>{text}</body></message>");
+        romeo.send(message).await.unwrap();
+    }
+    server.until_metric(BACKLOGGED, 1.0).await.unwrap();
+    for _ in 0..MESSAGES {
+        while slow.next().await.unwrap().name() != "message" {}
+        slow.acknowledge().await.unwrap();
+    }
+    server.until_metric(BACKLOGGED, 0.0).await.unwrap();
+}

@@ -125,7 +125,7 @@ impl SessionMetrics {
             ),
             behind: registry.gauge(
                 "sessions_behind",
-                "Sessions whose messages or presence wait for a slow or sleeping client.",
+                "Sessions whose room messages, carbons or presence wait for a slow or sleeping client.",
             ),
             catch_up_messages: registry.counter(
                 "session_catch_up_messages_total",

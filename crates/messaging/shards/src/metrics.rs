@@ -156,6 +156,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) waiting: GaugeFamily<QueueKindLabel>,
     /// The longest input queue of any account; sampled once a second.
     pub(crate) longest_queue: MaxGauge,
+    pub(crate) backlogged: Gauge,
     /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
     pub(crate) routed: CounterFamily2<StanzaKind, RoutingOutcome>,
@@ -193,7 +194,8 @@ impl RouterMetrics {
             ),
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", MAILBOX_MESSAGES_HELP),
-            longest_queue: registry
+            backlogged: registry.gauge("sessions_backlogged", "Sessions whose one-to-one messages wait in the account's log for a slow or sleeping client."),
+longest_queue: registry
                 .family::<MaxGauge, (StateMachineLabel,)>(
                     "mailbox_messages_max",
                     MAILBOX_MESSAGES_MAX_HELP,

@@ -267,6 +267,12 @@ impl Account {
         self.sessions.is_empty() && self.pending.is_empty()
     }
 
+    /// The sessions whose one-to-one messages wait in the log, because their clients have too many unread.
+    pub fn backlogged_sessions(&self) -> usize {
+        let backlogs = self.sessions.iter().flat_map(|it| &it.backlog);
+        backlogs.filter(|it| it.window.is_some()).count()
+    }
+
     /// Whether the account exists in the store, and so is worth keeping in memory while it is idle.
     pub fn is_stored(&self) -> bool {
         self.existence == AccountExistence::Stored

@@ -105,6 +105,7 @@ struct WorkerGaugeValues {
     /// The longest input queue of any account.
     longest_queue: usize,
     messages: i64,
+    backlogged: usize,
 }
 
 // === impl AccountWorkerActor ===
@@ -156,6 +157,12 @@ impl AccountWorkerActor {
             waiting: waiting().sum(),
             longest_queue: waiting().max().unwrap_or_default(),
             messages: self.messages(),
+            backlogged: self
+                .local
+                .slots
+                .watched()
+                .map(|it| it.home.account.backlogged_sessions())
+                .sum(),
         };
         let before = std::mem::replace(&mut self.measured, now);
         let change = |now: usize, before: usize| {
@@ -174,6 +181,10 @@ impl AccountWorkerActor {
             .waiting
             .of(QueueKindLabel::Account)
             .add(waiting);
+        self.local
+            .metrics
+            .backlogged
+            .add(change(now.backlogged, before.backlogged));
         let most = &self.local.metrics.longest_queue;
         most.change(before.longest_queue, now.longest_queue);
         self.local

@@ -23,7 +23,7 @@ pub(super) struct LoadedAccountTable {
     /// alternates between two.
     last: [Option<AccountSlotIndex>; 2],
     /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
-    /// store, or have no session.
+    /// store or for a slow client, or have no session.
     ///
     /// The others have no queued messages and cannot be unloaded, so they need no check.
     watched: Vec<AccountSlotIndex>,
@@ -110,7 +110,9 @@ impl LoadedAccountTable {
                 self.remove(*place);
                 return false;
             }
-            slot.watched = slot.home.scheduler.is_busy() || slot.home.account.is_idle();
+            slot.watched = slot.home.scheduler.is_busy()
+                || slot.home.account.is_idle()
+                || slot.home.account.backlogged_sessions() > 0;
             slot.watched
         });
         watched.shrink_to(watched.len() * 2);
