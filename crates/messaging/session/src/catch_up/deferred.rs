@@ -100,9 +100,12 @@ impl DeferredStanzas {
             .filter_map(|(room, it)| Some((room, it.spans().next()?.start)))
     }
 
-    /// The stored one-to-one messages that the client has to confirm.
+    /// The stored one-to-one messages and the MUC/Sub wrappers that the client has to confirm.
     pub(crate) fn owed_rows(&self) -> impl Iterator<Item = StoredMessageId> {
-        self.account.owed_rows()
+        let wrappers = self.queues.values().flat_map(SenderQueue::copies);
+        self.account
+            .owed_rows()
+            .chain(wrappers.filter_map(|it| it.recovery.row()))
     }
 
     /// Defers the one-to-one messages and carbons that [`offer`](Self::offer) has `passed`, if they must wait, and
@@ -151,8 +154,10 @@ impl DeferredStanzas {
         };
         let sender = from.bare();
         let queue = self.queues.get(&sender);
-        if can_wait(delivery) && (deferral.is_full || queue.is_some()) {
-            let row = StanzaId::row_of_room(&delivery.stanza);
+        // The confirmation of a MUC/Sub wrapper covers all earlier messages of its room.
+        let must_follow = is_wrapper(delivery) && queue.is_some_and(SenderQueue::needs_log);
+        if must_follow || can_wait(delivery) && (deferral.is_full || queue.is_some()) {
+            let row = StanzaId::row_of_room(&delivery.stanza).filter(|_| !must_follow);
             let row = row.filter(|_| (deferral.has_log)(from.domain()));
             self.change(&sender, |queue| match row {
                 Some(row) => queue.push_stored(from, row.order()),
@@ -232,6 +237,13 @@ impl DeferredStanzas {
             self.bytes += queue.bytes();
         }
     }
+}
+
+fn is_wrapper(delivery: &SessionDelivery) -> bool {
+    delivery
+        .recovery
+        .row()
+        .is_some_and(|it| it.room_position().is_some())
 }
 
 fn can_wait(delivery: &SessionDelivery) -> bool {

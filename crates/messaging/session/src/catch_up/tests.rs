@@ -29,7 +29,7 @@ fn parse(xml: String) -> Stanza {
 }
 
 impl Fixture {
-    fn offer(&mut self, stanza: Stanza) {
+    fn offer(&mut self, stanza: impl Into<SessionDelivery>) {
         let deferral = Deferral {
             is_full: true,
             is_far_behind: false,
@@ -123,6 +123,20 @@ fn a_busy_room_takes_constant_memory() {
     assert_eq!(client.catch_up(), "m ".repeat(3998) + "p m m");
     let is_stamped = |it: &&SessionDelivery| it.stanza.has("delay", ns::DELAY);
     assert_eq!(client.sent.iter().filter(is_stamped).count(), 4000);
+}
+
+#[test]
+fn a_wrapper_stays_behind_the_messages_in_its_rooms_log() {
+    let mut client = Fixture::default();
+    client.write("one", "plain");
+    let position = StoredMessageId::of_room_position(7, 2);
+    client.offer(SessionDelivery {
+        recovery: rookery_delivery::UndeliveredStanzaRecovery::Log(position),
+        ..parse(format!("<message from='{ROOM}' id='wrapper'/>")).into()
+    });
+    assert!(client.deferred.owed_rows().eq([position]));
+    assert_eq!(client.catch_up(), "plain wrapper");
+    assert_eq!(client.sent[1].recovery.row(), Some(position));
 }
 
 #[test]

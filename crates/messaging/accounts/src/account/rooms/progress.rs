@@ -107,9 +107,7 @@ impl Account {
         undelivered: &[SessionDelivery],
     ) {
         if let Some(rooms) = &mut self.rooms {
-            // The feed has the unconfirmed wrappers.
-            let plain = undelivered.iter().filter(|it| it.recovery.row().is_none());
-            let senders = plain.filter_map(|it| it.stanza.from.as_ref());
+            let senders = undelivered.iter().filter_map(|it| it.stanza.from.as_ref());
             let open: BTreeSet<_> = senders
                 .chain(&ended.directed_recipients)
                 .map(|it| room_key(&it.bare()))
