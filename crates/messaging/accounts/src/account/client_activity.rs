@@ -115,6 +115,7 @@ impl Account {
         let has_resumed = session.detached || session.suspended;
         (session.detached, session.client_state) = (false, state);
         session.detached_at = None;
+        session.pushed_since_move = Box::default();
         (session.suspended, session.has_moved, session.is_resuming) = (false, false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));

@@ -34,6 +34,7 @@ impl Account {
 
         let deferred = std::mem::take(&mut session.deferred_pushes);
         self.send_deferred_pushes(deferred, &waiting, cx, step);
+        self.remove_pushed_since_move(id, &mut waiting);
         self.take_room_messages(&mut waiting, was_connected, cx, step);
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.recovery.row();

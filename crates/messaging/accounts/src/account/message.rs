@@ -50,7 +50,10 @@ impl Account {
         }
         match self.recipients(&stanza, kind, cx) {
             MessageRecipients::Sessions(to) => {
-                self.wake_after_move(&stanza, cx, step);
+                if kind == MessageType::Groupchat {
+                    self.cancel_deferred_wake(&stanza);
+                    self.wake_after_move(&stanza, cx, step);
+                }
                 self.message_for(to, stanza, arrival, cx, step);
             }
             MessageRecipients::Bounce => {

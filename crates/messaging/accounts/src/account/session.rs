@@ -72,6 +72,8 @@ pub(crate) struct AccountSession {
     pub(super) suspended: bool,
     /// Whether the session has moved or was restored, and has not yet resumed or reported that its client is away.
     pub(super) has_moved: bool,
+    /// The room's key and the sort key of each room's first message that has caused a push notification since the move.
+    pub(super) pushed_since_move: Box<[(u64, u64)]>,
     /// The session's feature state. Allocated on first use, because few sessions have any.
     pub(super) features: Option<Box<SessionFeatureState>>,
     /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
@@ -143,6 +145,7 @@ impl AccountSession {
             attention: ClientActivityState::default(),
             suspended: false,
             has_moved: false,
+            pushed_since_move: Box::default(),
             features: None,
             after: None,
             unconfirmed: ClientUnackedMessageIds::default(),

@@ -67,6 +67,21 @@ async fn a_phone_is_woken_after_kill_9_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_phone_that_stays_away_after_a_restart_is_woken_once() {
+    let users = ["joined", "subscribed"];
+    let mut test = Fixture::start(&users).await;
+    let mut joined = test.log_in("joined").await;
+    joined.enable_push().await;
+    joined.join(ROOM).await;
+    let _subscribed = test.subscriber("subscribed").await;
+    test.stop().await;
+    test.restart().await;
+    test.post_and_wake("once", &users).await;
+    // The chat's notification comes when the session stops waiting for its client.
+    test.expect_no_push(&users).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn muted_rooms_typing_and_own_messages_wake_no_phone_but_mentions_do() {
     let mut test = Fixture::start(&["always", "never", "on-mention", "writer"]).await;
     for user in ["always", "never", "on-mention"] {

@@ -47,16 +47,39 @@ impl DeferredPushes {
 }
 
 impl Account {
-    /// Defers the notification of a phone that seems connected, but has not joined the room again.
-    pub(super) fn defer_wake(&mut self, phone: &Jid, message: &Stanza, nick: Option<&str>) {
-        if let Some((session, room)) = self.sessions.at_mut(phone).zip(message.from.as_ref())
+    /// Defers the notification of a phone that seems connected, but that the room has removed or not yet seen again.
+    pub(super) fn defer_wake(
+        &mut self,
+        phone: &Jid,
+        message: &Stanza,
+        nick: Option<&str>,
+        cx: &AccountInputContext<'_>,
+    ) {
+        let is_elsewhere = |it: &&AccountSession| it.key.jid != *phone && it.is_attended(cx);
+        let is_in_room = |it: &AccountSession| {
+            message
+                .from
+                .as_ref()
+                .is_some_and(|room| it.nickname_in(room).is_some())
+        };
+        let is_seen = self.sessions.iter().filter(is_elsewhere).any(is_in_room);
+        if let Some(session) = self.sessions.at_mut(phone).filter(|_| !is_seen)
             && session.presence.is_some()
             && session.seems_connected()
-            && session.nickname_in(room).is_none()
         {
             session.deferred_pushes.add(DeferredPush {
                 message: message.clone(),
                 nick: nick.map(str::to_owned),
+            });
+        }
+    }
+
+    /// Drops a phone's deferred notification if this message shows that it is in the room again.
+    pub(in crate::account) fn cancel_deferred_wake(&mut self, message: &Stanza) {
+        for session in self.sessions.iter_mut() {
+            session.deferred_pushes.0.retain(|it| {
+                let room = it.message.from.as_ref().map(Jid::bare_str);
+                it.message.to != message.to || room != message.from.as_ref().map(Jid::bare_str)
             });
         }
     }
@@ -111,7 +134,7 @@ impl Account {
 }
 
 /// The room's key and the message's sort key.
-fn position_of(message: &Stanza) -> Option<(u64, u64)> {
+pub(super) fn position_of(message: &Stanza) -> Option<(u64, u64)> {
     let room = room_key(&message.from.as_ref()?.bare());
     Some((room, StanzaId::row_of_room(message)?.order()))
 }

@@ -2,6 +2,7 @@
 
 mod deferred_push;
 mod feed;
+mod moved;
 mod phones;
 mod positions;
 mod progress;

@@ -59,15 +59,13 @@ impl Account {
                 .next_effects()
                 .route(follow_request(phone, &update.room, false));
         }
-        let is_due = |it: &&Stanza| {
-            is_news(it, &update.header)
-                && self.is_unseen_in_room(it, cx)
-                && self.still_passes_filters(it, cx)
-        };
-        let messages: Vec<_> = update.stanzas.iter().filter(is_due).collect();
+        let is_due =
+            |it: &&Stanza| is_news(it, &update.header) && self.still_passes_filters(it, cx);
+        let mut messages: Vec<_> = update.stanzas.iter().filter(is_due).collect();
         if let Some(last) = messages.last() {
-            self.defer_wake(phone, last, update.header.nick.as_deref());
+            self.defer_wake(phone, last, update.header.nick.as_deref(), cx);
         }
+        messages.retain(|it| self.is_unseen_in_room(it, cx));
         self.push_room_messages(&messages, &update.header, messages.len() as u64, cx, step);
     }
 
@@ -79,6 +77,7 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        let has_reader = self.has_active_reader(cx);
         let position = self.rooms.get_or_insert_default().room(&update.room);
         if update.header.nick.is_some() {
             position.nick.clone_from(&update.header.nick);
@@ -95,11 +94,12 @@ impl Account {
             && self
                 .sessions
                 .iter()
+                .filter(|it| has_reader || !it.is_absent_after_move())
                 .any(|it| it.presence.is_some() && !it.is_detached() && !update.is_joined(it))
         {
             position.unpushed = Some(Box::new(last.clone()));
         }
-        if self.has_active_reader(cx) {
+        if has_reader {
             return;
         }
         new.retain(|it| self.is_unseen_in_room(it, cx));
@@ -203,32 +203,11 @@ impl Account {
         }
     }
 
-    /// Wakes a phone for a room message to its moved session. The session would report the message only when it stops
-    /// waiting for the client, and a crash before that would lose the notification.
-    pub(in crate::account) fn wake_after_move(
-        &mut self,
+    pub(super) fn is_for_absent_phone(
+        &self,
         message: &Stanza,
         cx: &AccountInputContext<'_>,
-        step: &mut AccountInputOutcome,
-    ) {
-        let is_meant = |it: &&AccountSession| {
-            it.is_absent_after_move() && message.to.as_ref() == Some(&it.key.jid)
-        };
-        let session = self.sessions.iter().find(is_meant);
-        if let Some(session) = session
-            && self.is_for_absent_phone(message, cx)
-        {
-            let nick = message.from.as_ref().and_then(|it| session.nickname_in(it));
-            self.push_missed(
-                std::slice::from_ref(message),
-                nick.map(str::to_owned),
-                cx,
-                step,
-            );
-        }
-    }
-
-    fn is_for_absent_phone(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
+    ) -> bool {
         let (Some(from), Some(to), Some(_)) =
             (&message.from, &message.to, StanzaId::of_room(message))
         else {
@@ -294,6 +273,9 @@ impl Account {
                 .collect();
             self.report_for_push(&reported, !actions.is_empty(), step);
         }
+        if let Some(first) = messages.first().filter(|_| !actions.is_empty()) {
+            self.note_push_since_move(first, update);
+        }
         self.run_orders(actions, None, cx, step);
     }
 }
@@ -306,7 +288,7 @@ fn is_news(message: &Stanza, update: &RoomUpdate) -> bool {
 }
 
 /// Removes the delay stamp that a session adds to a message that it returns.
-fn without_delay(message: &Stanza) -> Stanza {
+pub(super) fn without_delay(message: &Stanza) -> Stanza {
     let mut message = message.clone();
     message.retain(|it| it.namespace() != ns::DELAY);
     message
