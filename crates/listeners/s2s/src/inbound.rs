@@ -255,7 +255,9 @@ impl StreamReceiveHalf {
         // are too old, and the time spent in this buffer should not count.
         let now = self.context.clock.now();
         let mut permit = self.credit.take(load, now.into_std()).counted_on(&tracker);
-        for _ in brought.iter().filter(|(stanza, _)| is_join(stanza)) {
+        let joins = brought.iter().filter(|(stanza, _)| is_join(stanza));
+        // A closing stream submits its whole buffer.
+        for _ in joins.take(MAX_JOINS) {
             permit = self.joins.count(permit, now);
         }
         drop(tracker);
