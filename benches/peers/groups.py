@@ -34,6 +34,8 @@ IDLE_ROOM_MEMBERS = 200
 #: Rookery stores a subscriber's position 10 seconds after the confirmation.
 DEFERRED_SECONDS = 11
 BASELINE_SECONDS = 3
+#: Rookery unloads idle rooms and accounts within a minute.
+UNLOAD_SECONDS = 62
 IDLE_POLL_SECONDS = 0.1
 IDLE_CPU_SHARE = 0.15
 IDLE_TIMEOUT_SECONDS = 60
@@ -170,6 +172,9 @@ class Load:
             raise Failed(f"{user} received {len(client.bodies)} messages instead of {unread}")
         return figures | {"statements": logged_in - before, "statements of the logout": self.statements() - logged_in}
 
+    def await_unloading(self) -> None:
+        self.loop.run_for(UNLOAD_SECONDS)
+
     def restart(self) -> None:
         self.server.stop()
         self.server.start()
@@ -203,6 +208,11 @@ class Benchmark:
             print((server.directory / "output.log").read_text(errors="replace")[-2000:], file=sys.stderr)
             raise
 
+    def first_messages(self, load: Load, table: str) -> None:
+        for room, members in self.rooms.items():
+            with load.online(members) as clients:
+                self.record(table, f"group of {len(members)}", load.messages(room, len(members), clients, 1))
+
     def warm_messages(self, load: Load, room: str, clients: list[Subscriber]) -> None:
         size, deferred = len(self.rooms[room]), {}
         count = math.ceil(self.options.recipients / size)
@@ -219,14 +229,15 @@ class Benchmark:
         with self.started(server, sum(self.options.members)) as load:
             create_groups(server, load, self.rooms)
             server.analyze()
-            for repeat in range(self.options.repeats):
+            for _ in range(self.options.repeats):
                 load.restart()
-                for room, members in self.rooms.items():
-                    with load.online(members) as clients:
-                        figures = load.messages(room, len(members), clients, 1)
-                        self.record("first message after a restart", f"group of {len(members)}", figures)
-                        if repeat == self.options.repeats - 1:
-                            self.warm_messages(load, room, clients)
+                self.first_messages(load, "first message after a restart")
+                load.await_unloading()
+                self.first_messages(load, "first message after a quiet minute")
+            for room, members in self.rooms.items():
+                with load.online(members) as clients:
+                    load.messages(room, len(members), clients, 1)
+                    self.warm_messages(load, room, clients)
 
     def ejabberd(self) -> None:
         server = GroupEjabberd(self.folder / "ejabberd", self.postgres, self.rooms)
