@@ -83,6 +83,14 @@ fn each_mutant_fails_its_check() {
     }
 }
 
+/// In these runs, an account fails to load as its last session ends. Then its node stops, or its home moves.
+#[test]
+fn a_failed_load_does_not_lose_a_position() {
+    for seed in [6433, 7053] {
+        assert_eq!(run_seed(seed, None, false).violation, None);
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in 0..8 {

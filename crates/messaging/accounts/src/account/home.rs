@@ -151,6 +151,16 @@ impl AccountActorState {
         (refused, handled)
     }
 
+    /// The writes to try although a load has failed: the positions in rooms that no session would carry to the next home.
+    pub fn writes_after_failed_load(&mut self) -> EffectsAwaitingStoreWrite {
+        let mut step = AccountInputOutcome::default();
+        if self.account.is_idle() && !self.scheduler.is_fenced {
+            self.account.store_room_positions(&mut step);
+        }
+        let has_writes = !step.writes.is_empty();
+        Vec::from_iter(has_writes.then(|| (step, InputSourceAndPermit::default())))
+    }
+
     /// Takes the next stanza or event that the account may handle now: `first` if it is set,
     /// otherwise one from the queue.
     #[inline]

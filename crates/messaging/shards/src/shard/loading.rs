@@ -63,7 +63,15 @@ impl WorkerLocalAccounts {
             }
             Err(error) => {
                 tracing::warn!(%account, %error, "cannot load an account from the store; its queued stanzas bounce");
+                let had_sessions = !slot.home.account.is_idle();
                 self.load_failed(&account, place);
+                if had_sessions
+                    && let Some(slot) = self.slots.get_mut(place)
+                    && let steps = slot.home.writes_after_failed_load()
+                    && !steps.is_empty()
+                {
+                    self.process_queue(place, None, steps);
+                }
             }
         }
     }
