@@ -26,6 +26,13 @@ from stores import replicated_postgres
 SOURCES = ",".join(f"127.0.0.{last}" for last in range(2, 82))
 
 
+class ClusterWithoutHttp(ClusterOnPostgres):
+    """The HTTP listener would reserve a quarter of the open-file limit."""
+
+    def node(self, number: int, plain: bool = False) -> dict[str, str]:
+        return super().node(number, plain) | {"listener.http.address": ""}
+
+
 @contextmanager
 def bench(cluster: ClusterOnPostgres, users: Group, *options: str) -> Iterator[subprocess.Popen[str]]:
     command = [str(cluster.binary), "bench", *options, *users.arguments(), "--insecure", "--stream-management"]
@@ -92,7 +99,7 @@ def main() -> None:
     with (
         replicated_postgres() as postgres,
         tempfile.TemporaryDirectory(prefix="drain-") as folder,
-        closing(ClusterOnPostgres(Path(folder) / "nodes", postgres)) as cluster,
+        closing(ClusterWithoutHttp(Path(folder) / "nodes", postgres)) as cluster,
     ):
         cluster.use(Path(os.environ.get("ROOKERY", BINARY)))
         cluster.start_seeded()
