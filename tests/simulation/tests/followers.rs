@@ -91,6 +91,12 @@ fn a_failed_load_does_not_lose_a_position() {
     }
 }
 
+/// A phone's home acknowledges its leave, but not its join, and crashes.
+#[test]
+fn a_resent_join_does_not_undo_a_leave() {
+    assert_eq!(run_seed(10_540, None, false).violation, None);
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in 0..8 {

@@ -8,6 +8,7 @@
 //! When the routing table shows that a peer's process has ended, its queue is closed, and the actors of accounts and
 //! rooms reroute the unacknowledged messages.
 
+mod acked_presence;
 mod acks;
 pub mod codec;
 mod flush;

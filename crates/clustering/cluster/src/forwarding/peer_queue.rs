@@ -170,7 +170,7 @@ impl PeerQueue {
         let mut posted = self.posted.lock();
         posted.is_closed = true;
         let mut back = outstanding.take_all();
-        back.extend(posted.queue.drain(..));
+        back.extend(posted.queue.drain(..).map(|it| it.envelope));
         (posted.messages, posted.bytes) = (0, 0);
         let waker = posted.waker.take();
         drop((posted, outstanding));
@@ -178,7 +178,7 @@ impl PeerQueue {
         if let Some(waker) = waker {
             waker.wake();
         }
-        back.into_iter().map(|entry| entry.envelope).collect()
+        back
     }
 
     /// Drops queue entries that the peer has acknowledged or declined to process, and updates the queue's size.

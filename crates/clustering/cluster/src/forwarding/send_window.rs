@@ -7,6 +7,7 @@ use rookery_delivery::{PeerEnvelope, PeerMessage, UnprocessedPeerMessageRef};
 use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 
+use super::acked_presence::AckedPresence;
 use super::codec::PeerMessageEncoder;
 use super::load;
 use super::returned_items::ReturnedItems;
@@ -51,6 +52,7 @@ pub(super) struct SendWindow {
     stream: u64,
     is_open: bool,
     writer: PeerMessageEncoder,
+    acked_presence: AckedPresence,
 }
 
 // === impl QueuedPeerMessage ===
@@ -78,6 +80,7 @@ impl SendWindow {
             stream: 0,
             is_open: false,
             writer: PeerMessageEncoder::new(Instant::now().into_std()),
+            acked_presence: AckedPresence::default(),
         }
     }
 
@@ -167,7 +170,14 @@ impl SendWindow {
             // an earlier stream delivered them.
             let end = self.index(last.saturating_add(1));
             let start = self.index(first).min(end);
-            settled.extend(self.messages.range_mut(start..end).filter_map(Option::take));
+            for (number, place) in
+                (self.first + start as u64..).zip(self.messages.range_mut(start..end))
+            {
+                if let Some(entry) = place.as_ref().filter(|_| start > 0) {
+                    self.acked_presence.add(number, &entry.envelope.message);
+                }
+                settled.extend(place.take());
+            }
         }
         self.drop_settled_prefix();
         settled
@@ -201,12 +211,11 @@ impl SendWindow {
     }
 
     /// Removes and returns all messages, and stops the current stream from sending.
-    pub(super) fn take_all(&mut self) -> Vec<QueuedPeerMessage> {
+    pub(super) fn take_all(&mut self) -> Vec<PeerEnvelope> {
         self.new_stream();
-        std::mem::take(&mut self.messages)
-            .into_iter()
-            .flatten()
-            .collect()
+        let messages = std::mem::take(&mut self.messages).into_iter();
+        let window = (self.first..).zip(messages.map(|it| Some(it?.envelope)));
+        std::mem::take(&mut self.acked_presence).merge(window)
     }
 
     fn drop_settled_prefix(&mut self) {
@@ -215,6 +224,7 @@ impl SendWindow {
         self.messages.drain(..gone);
         self.first += gone as u64;
         self.sent = self.sent.saturating_sub(gone);
+        self.acked_presence.trim(self.first);
     }
 
     /// Converts a sequence number to an index into `messages`, clamped to `0..=messages.len()`.
