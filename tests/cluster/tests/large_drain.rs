@@ -6,9 +6,10 @@ use tokio::time::{Duration, Instant, sleep};
 
 use crate::resumable_client::ResumableClient;
 use crate::resumption::DELIVERY_TIMEOUT;
-use crate::support::{account, start_with};
+use crate::support::{account, online, start_with};
 
 const SESSIONS: usize = 2000;
+const INITIAL: &str = "rookery_drain_sessions{phase=\"initial\"}";
 const MOVED: &str = "rookery_drain_sessions_total{outcome=\"moved\"}";
 const CLOSED: &str = "rookery_drain_sessions_total{outcome=\"closed\"}";
 
@@ -67,4 +68,39 @@ async fn all_clients_resume_after_a_cancelled_drain_and_a_stop() {
     let resume = clients.for_each_concurrent(500, |(user, client)| follow(client, refuge(user)));
     tokio::join!(send, resume);
     assert!(cluster.nodes[0].exited().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_drain_waits_for_the_store() {
+    let mut cluster = start_with(3, 1, "").await;
+    let mut client = ResumableClient::start(&cluster, 0, 0).await;
+    cluster.store.go_away().unwrap();
+    cluster.nodes[0].signal("TERM").unwrap();
+    cluster.nodes[0].until_metric(INITIAL, 1.0).await.unwrap();
+    assert!(!client.listen(Instant::now() + Duration::from_secs(2)).await);
+    cluster.store.come_back().unwrap();
+    assert!(client.listen(Instant::now() + DELIVERY_TIMEOUT).await);
+    client.resume(&cluster.nodes[1]).await;
+    assert!(cluster.nodes[0].exited().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn sessions_that_cannot_resume_are_closed_in_batches_and_counted_once() {
+    let cluster = start_with(3, 300, "").await;
+    let logins = stream::iter(0..300).map(|user| online(&cluster, 0, user, "desk"));
+    let mut clients: Vec<_> = logins.buffered(20).collect().await;
+    let (node, began) = (&cluster.nodes[0], Instant::now());
+    node.command(&["node", "drain", "--timeout", "0"]).unwrap();
+    for client in &mut clients {
+        let error = client.until(|it| it.name() == "error").await.unwrap();
+        assert!(error.children().any(|it| it.name() == "system-shutdown"));
+    }
+    // Twelve batches have eleven pauses.
+    assert!(began.elapsed() >= Duration::from_millis(550));
+    // The clients do not close their side, so their sessions outlast the drain's next look for late sessions.
+    assert!(node.command(&["node", "drain"]).unwrap().status.success());
+    node.until_metric(CLOSED, 300.0).await.unwrap();
+    node.until_metric(INITIAL, 300.0).await.unwrap();
 }

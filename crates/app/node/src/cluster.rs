@@ -183,6 +183,7 @@ impl JoinedCluster {
         context: &NodeContext,
         router: &AccountRouter,
         listening: &RunningClientListeners,
+        stores: &OpenedStores,
     ) -> Result<Option<NodeDrainCoordinator>, NodeError> {
         // Register the drain metrics before the early return, so that a standalone server exports
         // them too.
@@ -204,6 +205,7 @@ impl JoinedCluster {
             peer_sessions: cluster.peer_sessions(),
             router: router.clone(),
             sessions: context.sessions.clone(),
+            store: stores.store(),
             services: context.services.clone(),
             listening: listening.clone(),
             health: context.health.clone(),
@@ -211,7 +213,7 @@ impl JoinedCluster {
             drain_metrics: drained,
             registry: context.registry.clone(),
             clock: context.clock.clone(),
-            lock: Arc::default(),
+            closed: Arc::default(),
         };
         handover.spawn_tasks(&cluster.scope, &context.drain_signal)?;
         cluster.view.probe_others(&cluster.scope)?;

@@ -76,9 +76,9 @@ impl DrainMetrics {
         self.deadline.set(now + within);
     }
 
-    /// Records a session that moved to another node.
-    pub(crate) fn record_moved(&self) {
-        self.outcomes.of(DrainedSessionOutcome::Moved).increment();
+    /// Records a session that this node has given up.
+    pub(crate) fn record(&self, outcome: DrainedSessionOutcome) {
+        self.outcomes.of(outcome).increment();
         self.sessions.of(DrainSessionCountLabel::Remaining).add(-1);
     }
 

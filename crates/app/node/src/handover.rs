@@ -1,5 +1,6 @@
 //! Moves a node's sessions, accounts and rooms to other nodes, during shutdown or a drain.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,15 @@ use rookery_delivery::{DomainServices, SessionCloseReason, SessionRegistry};
 use rookery_lifecycle::{Clock, DrainSignal, TaskScope, TaskSpawnError};
 use rookery_routing::RoutingCommand;
 use rookery_shards::AccountRouter;
+use rookery_stanza::Jid;
+use rookery_storage::AccountDataStore;
 use rookery_telemetry::MetricRegistry;
 use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::drain_metrics::DrainMetrics;
+use crate::drain_gate::DrainGate;
+use crate::drain_metrics::{DrainMetrics, DrainedSessionOutcome};
 use crate::settings::RunningSettings;
 
 /// Timeout for recording the drain in the Raft log. After a timeout, shutdown continues, and the other nodes find out
@@ -29,6 +33,10 @@ const DRAIN_TIME: Duration = Duration::from_secs(240);
 /// How often a draining node looks for late sessions, whose resource binding finished after the drain began.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Sessions that cannot resume are closed in batches of this size, unless the deadline needs more.
+const CLOSE_BATCH_SIZE: usize = 25;
+const CLOSE_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Moves this node's sessions, accounts and rooms to other nodes during a drain or shutdown. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeDrainCoordinator {
@@ -36,6 +44,7 @@ pub(crate) struct NodeDrainCoordinator {
     pub(crate) peer_sessions: ClusterSessionTransfer,
     pub(crate) router: AccountRouter,
     pub(crate) sessions: SessionRegistry,
+    pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) services: DomainServices,
     pub(crate) listening: RunningClientListeners,
     pub(crate) health: NodeHealth,
@@ -43,8 +52,9 @@ pub(crate) struct NodeDrainCoordinator {
     pub(crate) drain_metrics: DrainMetrics,
     pub(crate) registry: MetricRegistry,
     pub(crate) clock: Clock,
-    /// Ensures that only one task at a time moves this node's sessions to other nodes.
-    pub(crate) lock: Arc<Mutex<()>>,
+    /// The sessions that this drain has counted as closed, which may take seconds to end. The task that moves sessions
+    /// holds the lock.
+    pub(crate) closed: Arc<Mutex<BTreeSet<Jid>>>,
 }
 
 // === impl NodeDrainCoordinator ===
@@ -70,12 +80,19 @@ impl NodeDrainCoordinator {
         scope.spawn("rebalancing", until_end(self.clone().rebalance().boxed()))
     }
 
+    fn gate(&self, deadline: Option<Instant>) -> DrainGate {
+        let sessions = self.listening.local_sessions();
+        DrainGate::new(
+            sessions,
+            Arc::clone(&self.store),
+            self.clock.clone(),
+            deadline,
+        )
+    }
+
     async fn rebalance(self) {
-        let local_sessions = self.listening.local_sessions();
-        let rebalancing = self
-            .peer_sessions
-            .rebalance(&*local_sessions, &self.registry);
-        rebalancing.await;
+        let gate = self.gate(None);
+        self.peer_sessions.rebalance(&gate, &self.registry).await;
     }
 
     async fn run(self) {
@@ -89,6 +106,7 @@ impl NodeDrainCoordinator {
             }
             self.health.wait_status().end();
             self.drain_metrics.record_undrained();
+            self.closed.lock().await.clear();
             self.listening.set_draining(false);
             self.services.set_draining(false);
             self.health.set(ReadinessGate::NotDraining, true);
@@ -126,23 +144,26 @@ impl NodeDrainCoordinator {
             );
         }
         let can_give = is_noted || self.node.has_leader();
+        let mut closed = self.closed.lock().await;
         if can_give && !self.peer_sessions.is_only_serving_node() {
-            let _turn = self.lock.lock().await;
-            self.move_sessions(self.time_at_shutdown()).await;
+            self.move_sessions(self.time_at_shutdown(), &mut closed)
+                .await;
         }
         let are_elsewhere = can_give && !self.peer_sessions.is_only_serving_node();
         if are_elsewhere {
-            self.drain_metrics.end(self.sessions.count());
+            self.drain_metrics.end(self.open_sessions(&closed).len());
         }
         are_elsewhere
     }
 
     /// Moves the resumable sessions to other nodes, and closes the remaining sessions.
     async fn drain_sessions(&self) {
-        let _turn = self.lock.lock().await;
-        self.move_sessions(DRAIN_TIME.max(self.time_at_shutdown()))
+        let mut closed = self.closed.lock().await;
+        self.move_sessions(DRAIN_TIME.max(self.time_at_shutdown()), &mut closed)
             .await;
-        self.drain_metrics.end(self.sessions.count());
+        let rest = self.open_sessions(&closed);
+        self.drain_metrics.end(rest.len());
+        closed.extend(rest);
         self.router
             .close_all(SessionCloseReason::SystemShutdown)
             .await;
@@ -154,8 +175,15 @@ impl NodeDrainCoordinator {
         Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2
     }
 
-    /// Steps down as leader, and moves the resumable sessions.
-    async fn move_sessions(&self, within: Duration) {
+    fn open_sessions(&self, closed: &BTreeSet<Jid>) -> Vec<Jid> {
+        let open = self
+            .sessions
+            .list("", None, usize::MAX, |it| !closed.contains(it));
+        open.into_iter().map(|it| it.jid).collect()
+    }
+
+    /// Steps down as leader, moves the resumable sessions, and closes most others.
+    async fn move_sessions(&self, within: Duration, closed: &mut BTreeSet<Jid>) {
         self.health
             .wait_status()
             .begin("another node to take over the vote and the leadership");
@@ -163,18 +191,44 @@ impl NodeDrainCoordinator {
         self.health
             .wait_status()
             .begin("the sessions to move to other nodes");
-        let local_sessions = self.listening.local_sessions();
-        let sessions = self.sessions.count();
+        let began = self.clock.now();
+        let gate = self.gate(Some(began + within / 2));
+        let sessions = self.open_sessions(closed).len();
         self.drain_metrics.begin(sessions, within, &self.clock);
-        let moved = || self.drain_metrics.record_moved();
-        let transfer = self
-            .peer_sessions
-            .transfer_all(&*local_sessions, within, moved)
-            .await;
+        let moved = || self.drain_metrics.record(DrainedSessionOutcome::Moved);
+        let transfer = self.peer_sessions.transfer_all(&gate, within, moved).await;
         tracing::info!(
             moved = transfer.moved,
             remaining = transfer.remaining,
             "sessions moved to other nodes"
         );
+        self.close_in_batches(&gate, began + within, closed).await;
+    }
+
+    /// Spreads the logins of the clients that cannot resume. Leaves the last batch to the caller.
+    async fn close_in_batches(
+        &self,
+        gate: &DrainGate,
+        deadline: Instant,
+        closed: &mut BTreeSet<Jid>,
+    ) {
+        let mut open = self.open_sessions(closed);
+        while let Some(next) = open.last() {
+            gate.pass(&next.bare()).await;
+            let left = deadline.saturating_duration_since(self.clock.now());
+            let batches = usize::try_from(left.as_millis() / CLOSE_INTERVAL.as_millis());
+            let size = (open.len() / batches.unwrap_or(usize::MAX).max(1)).max(CLOSE_BATCH_SIZE);
+            if open.len() <= size || self.peer_sessions.is_only_serving_node() {
+                return;
+            }
+            for jid in open.split_off(open.len() - size) {
+                for session in self.sessions.list(jid.as_str(), None, 1, |it| *it == jid) {
+                    session.port.close(SessionCloseReason::SystemShutdown);
+                    self.drain_metrics.record(DrainedSessionOutcome::Closed);
+                    closed.insert(session.jid);
+                }
+            }
+            sleep(CLOSE_INTERVAL).await;
+        }
     }
 }

@@ -27,6 +27,7 @@ mod context;
 mod development;
 mod directories;
 mod directory;
+mod drain_gate;
 mod drain_metrics;
 mod error;
 mod federation;

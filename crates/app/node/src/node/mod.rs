@@ -158,7 +158,7 @@ impl ServerNode {
         let web = web::listen(context, acceptor, certificates, files, others, api.clone())?;
         api.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
-        let handover = JoinedCluster::serve(joined, context, &router, &listening).await?;
+        let handover = JoinedCluster::serve(joined, context, &router, &listening, stores).await?;
         context.start_upkeep(&operations, &groups, stores, joined)?;
         context.serve(stores, joined, certificates, &listening, arbiters)?;
         Ok(Self {
