@@ -83,18 +83,30 @@ fn each_mutant_fails_its_check() {
     }
 }
 
-/// In these runs, an account fails to load as its last session ends. Then its node stops, or its home moves.
 #[test]
-fn a_failed_load_does_not_lose_a_position() {
-    for seed in [6433, 7053] {
-        assert_eq!(run_seed(seed, None, false).violation, None);
+fn rare_interleavings_keep_the_guarantees() {
+    for (seed, case) in [
+        (
+            6433,
+            "a load fails as the last session ends, and the node stops",
+        ),
+        (
+            7053,
+            "a load fails as the last session ends, and the home moves",
+        ),
+        (13_741, "a session moves to its home after a failed load"),
+        (
+            10_540,
+            "a home acknowledges a leave, but not the join, and crashes",
+        ),
+        (
+            12_892,
+            "another session ends while a lost phone seems connected",
+        ),
+        (12_901, "an ended session refuses a room's message"),
+    ] {
+        assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }
-}
-
-/// A phone's home acknowledges its leave, but not its join, and crashes.
-#[test]
-fn a_resent_join_does_not_undo_a_leave() {
-    assert_eq!(run_seed(10_540, None, false).violation, None);
 }
 
 #[test]

@@ -282,6 +282,9 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
+            for delivery in &batch {
+                self.wake_for_bounced(&delivery.stanza, cx, step);
+            }
             return self.reroute_all(batch, None, cx, step);
         };
         if !session.is_held() {

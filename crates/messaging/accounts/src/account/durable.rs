@@ -166,8 +166,11 @@ impl Account {
             self.stored(write, StoreOperationResult::Failed, cx, &mut step);
             step.append(after);
         }
-        // Handling a failed write never adds a new write, so only the actions need to be returned.
-        step.effects
+        if step.writes.is_empty() {
+            return step.effects;
+        }
+        // A session's move stores the positions in rooms. They must count as failed too, to be written later.
+        self.fail_writes(step, cx)
     }
 }
 

@@ -143,6 +143,11 @@ impl Account {
             .extract_if(.., |it| room_of(it).is_some())
             .collect();
         let is_due = was_connected && !self.has_active_reader(cx);
+        // A phone that seems connected gets no notification now, and needs one if it turns out not to be.
+        let is_skipped = |it: &AccountSession| {
+            it.presence.is_some() && it.seems_connected() && self.is_phone(&it.key.jid, cx)
+        };
+        let stays_due = self.has_subscribed() && self.sessions.iter().any(is_skipped);
         let Some(rooms) = self.rooms.as_mut().filter(|_| is_due) else {
             return;
         };
@@ -155,6 +160,7 @@ impl Account {
         }
         for (room, position) in &mut rooms.rooms {
             if let Some(message) = position.unpushed.take() {
+                position.unpushed = stays_due.then(|| message.clone());
                 by_room.entry(Some(*room)).or_default().push(*message);
             }
         }
