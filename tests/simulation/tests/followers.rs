@@ -104,6 +104,20 @@ fn rare_interleavings_keep_the_guarantees() {
             "another session ends while a lost phone seems connected",
         ),
         (12_901, "an ended session refuses a room's message"),
+        (
+            18_464,
+            "a restored session confirms, and its account fails to load",
+        ),
+        (20_921, "the same with two sessions"),
+        (
+            19_526,
+            "a subscription begins while a phone's push is deferred",
+        ),
+        (
+            21_476,
+            "messages overflow the window while a resumption waits",
+        ),
+        (23_879, "a kicked phone's join is refused"),
     ] {
         assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }

@@ -170,7 +170,11 @@ impl SessionActor {
     /// Whether the session has no connection, and [`Self::report_detached`] has yet to report its messages.
     pub(crate) fn is_detach_report_due(&self) -> bool {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        self.is_moving() || detached.is_some_and(|detached| !detached.is_reported_to_home)
+        let is_resuming = self
+            .managed
+            .as_ref()
+            .is_some_and(|it| it.takeover.is_some());
+        self.is_moving() || detached.is_some_and(|it| is_resuming || !it.is_reported_to_home)
     }
 
     /// Tells the account's actor about messages newly queued for a session without a connection, so that it can send

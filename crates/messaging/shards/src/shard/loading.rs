@@ -133,7 +133,12 @@ impl WorkerLocalAccounts {
             && slot.home.queue.is_empty()
             && !slot.home.account.is_loaded()
         {
-            self.slots.remove(place);
+            if slot.home.account.has_subscribed() {
+                // A timer will load the account again, and store its positions.
+                slot.mark_idle(self.now);
+            } else {
+                self.slots.remove(place);
+            }
         }
         for (input, cause) in refused {
             if let (AccountInput::Recall, Some(remote)) = (&input, &mut self.remote) {

@@ -128,7 +128,7 @@ impl Account {
     fn is_confirmed_in_room(&self, message: &Stanza) -> bool {
         position_of(message).is_some_and(|(room, order)| {
             let position = self.rooms.as_ref().and_then(|it| it.rooms.get(&room));
-            position.is_some_and(|it| it.confirmed >= order)
+            position.is_some_and(|it| it.confirmed >= order && it.confirmed > it.since)
         })
     }
 }

@@ -34,6 +34,9 @@ impl LoggedMessage {
     }
 }
 
+/// Reads the subscriptions for the confirmations of sessions that have ended.
+const NO_SESSION: SessionId = SessionId(u64::MAX);
+
 /// A detached session is not fed, so that it holds no copies.
 pub(super) fn can_be_fed(session: &AccountSession) -> bool {
     session.takes_messages() && !session.is_detached() && !session.is_held() && !session.suspended
@@ -163,6 +166,10 @@ impl Account {
                 due = Some(session.key.id);
             }
         }
+        if self.sessions.is_empty() && rooms.awaits_list() {
+            rooms.feed(NO_SESSION);
+            due = Some(NO_SESSION);
+        }
         if let Some(id) = due
             && let Some(feed) = rooms.feeds.get(&id)
             && let Some(RoomServices(domains)) = self.feature_state.get()
@@ -217,6 +224,10 @@ impl Account {
                 self.feed(id, room_key(&subscription.room), &message, cx, step);
             }
             self.write_exempt_records(outdated, step);
+        } else if id == NO_SESSION {
+            let outdated = rooms.apply(id, page);
+            self.write_exempt_records(outdated, step);
+            self.store_room_positions(step);
         }
         self.read_rooms(cx, step);
     }

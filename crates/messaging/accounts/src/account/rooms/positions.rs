@@ -57,6 +57,8 @@ pub(super) struct RoomPosition {
     /// `None` while only a session's registration has named the room.
     jid: Option<BareJid>,
     pub(super) nick: Option<String>,
+    /// Where the subscription began. A position there has confirmed nothing.
+    pub(super) since: u64,
     pub(super) confirmed: u64,
     stored: u64,
     /// The newest message that an update has brought.
@@ -128,7 +130,9 @@ impl RoomPositions {
 
     /// Moves all positions up to the start of the subscription.
     pub(super) fn begin_at(&mut self, room: &BareJid, since: u64) {
-        self.room(room).raise_stored(since);
+        let position = self.room(room);
+        position.since = since.max(position.since);
+        position.raise_stored(since);
         for sent in self
             .feeds
             .values_mut()
@@ -244,6 +248,11 @@ impl RoomPositions {
                 may_be_writing || self.has_failed_write || it.confirmed != it.stored
             })
             .map(|(room, it)| (*room, it.confirmed))
+    }
+
+    /// Whether a confirmation cannot be stored until the subscriptions have been read.
+    pub(super) fn awaits_list(&self) -> bool {
+        self.listed.is_none() && self.rooms.values().any(|it| it.confirmed != it.stored)
     }
 
     /// The rooms and positions for a session's next page.
