@@ -1,6 +1,7 @@
 """Many joins at once from another server."""
 
 import signal
+import urllib.request
 
 from names import NameServer
 from others import NAMES, Prosody
@@ -48,3 +49,5 @@ class Joins(Meeting):
         await romeo["xep_0030"].get_info(montague.domain)
         capulet.process.send_signal(signal.SIGCONT)
         self.assertCountEqual([(await romeo.hear("groupchat"))["from"].bare for _ in rooms], rooms)
+        with urllib.request.urlopen(f"http://127.0.0.1:{capulet.ops}/metrics") as page:
+            self.assertRegex(page.read().decode(), r"\nrookery_s2s_pauses_total [1-9]")

@@ -165,7 +165,7 @@ impl StreamReceiveHalf {
     /// Routes buffered stanzas until the limit of stanzas in processing is reached. Returns false
     /// if the peer has resumed the stream on another connection.
     pub(crate) fn dispatch(&mut self) -> bool {
-        self.join_retry_at = None;
+        let was_waiting = self.join_retry_at.take().is_some();
         while !self.buffered.is_empty()
             && self.credit.is_within_limit()
             && self.credit.is_admitted()
@@ -177,6 +177,9 @@ impl StreamReceiveHalf {
             let count = joins.nth(free).map_or(DISPATCH_BATCH_SIZE, |(at, _)| at);
             if count == 0 {
                 self.join_retry_at = Some(now + pacing::POLL_INTERVAL);
+                if !was_waiting {
+                    self.context.metrics.paused.increment();
+                }
                 break;
             }
             if !self.dispatch_first(count) {

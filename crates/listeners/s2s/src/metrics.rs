@@ -98,7 +98,7 @@ impl S2sMetrics {
             ),
             paused: registry.counter(
                 "s2s_pauses_total",
-                "Times that reading from a remote server paused because it exceeded a rate limit.",
+                "Times that reading from a remote server paused at a rate limit, or for its room joins.",
             ),
         }
     }
