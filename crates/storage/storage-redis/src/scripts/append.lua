@@ -74,7 +74,13 @@ if size > 0 then
     redis.call('ZADD', KEYS[5], unpack(owed_members))
   end
   redis.call('HSET', KEYS[1], 'last', last)
-  redis.call('HSET', seen, unpack(seen_fields))
+  local added = redis.call('HSET', seen, unpack(seen_fields))
+  local length = redis.call('HLEN', seen)
+  if length >= 64 and length - added < 64 then
+    -- Redis searches a hash of up to 512 short values linearly. One long value turns it into a table.
+    redis.call('HSET', seen, '', string.rep(' ', 256))
+    redis.call('HDEL', seen, '')
+  end
   if left < 0 then
     redis.call('EXPIRE', seen, 7200)
   end

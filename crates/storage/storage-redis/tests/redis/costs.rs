@@ -6,7 +6,7 @@ use rookery_storage::{
     WriteFencingToken,
 };
 
-use crate::messages::{account, credentials};
+use crate::messages::{account, append, credentials, message};
 use crate::servers::{RedisFixture, RedisProcess};
 
 const ROOM: &str = "cave@rooms.example";
@@ -90,5 +90,23 @@ async fn record_operations_cost_the_same_with_ten_times_as_many_records() {
             .zip(large)
             .all(|(usual, large)| large < 2 * usual),
         "{usual:?}, {large:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn many_ingress_ids_are_not_searched_linearly() {
+    let (fixture, room) = (RedisFixture::standalone().await, account(ROOM));
+    for count in 0..100 {
+        append(&*fixture.store, message(&room, count))
+            .await
+            .unwrap();
+    }
+    let ask = |command: &str| fixture.servers[0].ask(command);
+    let [key]: [String; 1] = redis::from_redis_value(ask("KEYS *seen*")).unwrap();
+    assert_eq!(ask(&format!("HLEN {key}")), Value::Int(100));
+    assert_eq!(
+        ask(&format!("OBJECT ENCODING {key}")),
+        Value::BulkString(b"hashtable".into())
     );
 }
