@@ -55,7 +55,8 @@ def compare(server: Cluster, what: str, rate: int, *where: str) -> None:
 
 
 def bench(server: Cluster, first: str, *load: str) -> dict:
-    done = subprocess.run([BINARY, "bench", "chat", *load, *CHAT.arguments(), "--server", first, "--insecure",
+    store = [f"--pid={it.pid}" for it in server.redis.processes]
+    done = subprocess.run([BINARY, "bench", "chat", *load, *store, *CHAT.arguments(), "--server", first, "--insecure",
                            "--pid", str(server.process.pid), "--seconds", SECONDS, "--json", "-"],
                           check=True, capture_output=True, text=True)
     return json.loads(done.stdout)
