@@ -81,7 +81,7 @@ def main() -> None:
             for node, role in [(2, "follower"), (0, "leader")]:
                 with running_nodes(3, settings, FIRST_GROUP_ID) as group:
                     waits = stall(group, node, fault)
-                subprocess.run(["nft", "flush ruleset"], check=True)
+                    subprocess.run(["nft", "flush ruleset"], check=True)
                 print(f"{timeout} s, {role} {fault}: median {statistics.median(waits):.1f} s, max {max(waits):.1f} s")
         if arguments.busy_seconds:
             with running_nodes(3, settings) as group:
