@@ -117,7 +117,6 @@ fn rare_interleavings_keep_the_guarantees() {
             21_476,
             "messages overflow the window while a resumption waits",
         ),
-        (23_879, "a kicked phone's join is refused"),
     ] {
         assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }

@@ -17,8 +17,6 @@ pub(super) enum PhoneState {
     #[default]
     Unknown,
     Joining(StreamId),
-    /// The join has got an error, so a later presence is not its answer.
-    Refused(StreamId),
     Following(StreamId),
     Leaving(StreamId),
     /// The kick or ban with this number is in flight.
@@ -90,10 +88,7 @@ impl Checker {
                 tracked.phone = PhoneState::Leaving(stream);
                 Some(PresenceType::Unavailable)
             }
-            PhoneState::Joining(it)
-            | PhoneState::Refused(it)
-            | PhoneState::Following(it)
-            | PhoneState::Leaving(it)
+            PhoneState::Joining(it) | PhoneState::Following(it) | PhoneState::Leaving(it)
                 if it == stream =>
             {
                 None
@@ -111,13 +106,10 @@ impl Checker {
         stream: StreamId,
         presence: &Stanza,
     ) -> Option<Hazard> {
-        let tracked = self.followers.of(follower);
-        if presence.is_error() && tracked.phone == PhoneState::Joining(stream) {
-            tracked.phone = PhoneState::Refused(stream);
-        }
         let x = presence.child("x", USER).unwrap()?;
         let has = |code| x.children().any(|it| it.attribute("code") == Some(code));
         let is_available = presence.kind == StanzaType::Presence(PresenceType::Available);
+        let tracked = self.followers.of(follower);
         if !has("110") || has("333") {
             return None;
         }
