@@ -131,12 +131,15 @@ impl Simulator {
         let Some(stream) = self.clients[at].stream.as_ref().filter(|_| is_online) else {
             return;
         };
+        let number = self.numbers + 1;
         let presence = match self
             .context
             .checker()
-            .next_phone_presence(follower, stream.id, leaves)
+            .next_phone_presence(follower, stream.id, leaves, number)
         {
-            Some(PresenceType::Available) => stanzas::join(&follower.room, &phone),
+            Some(PresenceType::Available) => {
+                stanzas::join(&follower.room, &phone).with_id(format!("join{number}"))
+            }
             Some(kind) => Stanza::presence(kind),
             None => return,
         };

@@ -16,7 +16,8 @@ const USER: &str = "http://jabber.org/protocol/muc#user";
 pub(super) enum PhoneState {
     #[default]
     Unknown,
-    Joining(StreamId),
+    /// With the number of the join.
+    Joining(StreamId, u64),
     Following(StreamId),
     Leaving(StreamId),
     /// The kick or ban with this number is in flight.
@@ -80,6 +81,7 @@ impl Checker {
         follower: &Follower,
         stream: StreamId,
         may_leave: bool,
+        number: u64,
     ) -> Option<PresenceType> {
         let tracked = self.followers.of(follower);
         match tracked.phone {
@@ -88,13 +90,13 @@ impl Checker {
                 tracked.phone = PhoneState::Leaving(stream);
                 Some(PresenceType::Unavailable)
             }
-            PhoneState::Joining(it) | PhoneState::Following(it) | PhoneState::Leaving(it)
+            PhoneState::Joining(it, _) | PhoneState::Following(it) | PhoneState::Leaving(it)
                 if it == stream =>
             {
                 None
             }
             _ => {
-                tracked.phone = PhoneState::Joining(stream);
+                tracked.phone = PhoneState::Joining(stream, number);
                 Some(PresenceType::Available)
             }
         }
@@ -113,7 +115,10 @@ impl Checker {
         if !has("110") || has("333") {
             return None;
         }
-        if is_available && tracked.phone == PhoneState::Joining(stream) {
+        // A room that has been reloaded may resend the answer to an earlier join.
+        let answered =
+            inspect::numbered(presence, "join").map(|it| PhoneState::Joining(stream, it));
+        if is_available && Some(tracked.phone) == answered {
             tracked.phone = PhoneState::Following(stream);
         } else if !is_available && tracked.phone == PhoneState::Leaving(stream) {
             tracked.phone = PhoneState::Left(None);
