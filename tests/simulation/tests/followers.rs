@@ -117,6 +117,8 @@ fn rare_interleavings_keep_the_guarantees() {
             21_476,
             "messages overflow the window while a resumption waits",
         ),
+        (23_879, "a room resends an old presence, and refuses a join"),
+        (25_157, "a session moves while it reads offline messages"),
     ] {
         assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }

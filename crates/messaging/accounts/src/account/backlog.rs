@@ -5,7 +5,7 @@
 //! one recipient (RFC 6120 §10.1).
 //!
 //! Offline messages (stored messages that no session has) go to one session at a time: the first that accepts
-//! messages, preferring one with a connection.
+//! messages, preferring one that has had no newer message, and then one with a connection.
 
 use std::collections::BTreeMap;
 
@@ -128,11 +128,19 @@ impl Account {
     /// The first session that accepts messages to the bare JID. `detached` selects whether to search the sessions that
     /// have lost their connection, or the connected ones.
     fn first_accepting(&self, detached: bool) -> Option<SessionId> {
-        let mut sessions = self.sessions.iter();
-        let first = sessions.find(|session| {
-            accepts_bare_jid_messages(session) && session.is_detached() == detached
+        let keeps_order =
+            |it: &AccountSession| it.takes_messages() && !it.is_held() && !it.is_ahead;
+        let first = self.sessions.iter().find(|session| {
+            accepts_bare_jid_messages(session)
+                && session.is_detached() == detached
+                && !(session.is_ahead && self.sessions.iter().any(keeps_order))
         });
         first.map(|session| session.key.id)
+    }
+
+    /// Lets every session receive offline messages again.
+    pub(super) fn clear_ahead(&mut self) {
+        self.sessions.iter_mut().for_each(|it| it.is_ahead = false);
     }
 
     /// Whether a client retrieves offline messages on demand (XEP-0013 §2.2).
@@ -292,7 +300,7 @@ impl Account {
         }
         self.add_delay_stamp(&mut stanza, received);
         let session = self.sessions.get_mut(session);
-        if !session.is_some_and(|session| session.deliver_row(stanza, id, step)) {
+        if !session.is_some_and(|session| session.deliver_row(stanza, id, &self.owed, step)) {
             self.make_offline(id);
         }
     }
@@ -302,6 +310,7 @@ impl Account {
         if self.owed.offline_recipient == Some(id) {
             self.owed.offline_recipient = None;
             self.owed.reset_if_drained();
+            self.clear_ahead();
         }
         let Some(session) = self.sessions.get_mut(id) else {
             return;

@@ -135,7 +135,7 @@ impl Account {
             };
             match session.queue_if_behind((row, stanza.size()), window) {
                 Some(true) => is_to_come = true,
-                Some(false) if session.deliver_row(stanza.clone(), row, step) => {
+                Some(false) if session.deliver_row(stanza.clone(), row, &self.owed, step) => {
                     outcome = RoutingOutcome::Local;
                 }
                 Some(false) => {}

@@ -119,6 +119,12 @@ impl OfflineMessageState {
         self.rows
     }
 
+    /// Whether a delivery to this session may overtake offline messages.
+    pub(super) fn is_overtaken_by(&self, session: SessionId) -> bool {
+        self.offline_recipient
+            .map_or(self.has_unclaimed, |it| it != session)
+    }
+
     /// Counts a new offline message.
     pub(super) fn count_offline(&mut self) {
         self.rows = self.rows.saturating_add(1);
@@ -206,6 +212,8 @@ impl Account {
     /// Turns a stored message into an offline message. If the session that receives offline messages has already read
     /// past it in the message log, the log is scanned again.
     pub(super) fn make_offline(&mut self, row: StoredMessageId) {
+        // This message is late already, and must not wait for a detached session.
+        self.clear_ahead();
         let offline_recipient = self
             .owed
             .offline_recipient

@@ -83,6 +83,8 @@ pub(crate) struct AccountSession {
     pub(super) unconfirmed: ClientUnackedMessageIds,
     /// Stored messages that the session has yet to receive from the message log.
     pub(super) backlog: Option<Box<SessionBacklog>>,
+    /// Whether the session has got a stored message that is newer than the offline messages which another is reading.
+    pub(super) is_ahead: bool,
     /// Room messages that caused no push notification because the session seemed connected.
     pub(super) deferred_pushes: DeferredPushes,
 }
@@ -150,6 +152,7 @@ impl AccountSession {
             after: None,
             unconfirmed: ClientUnackedMessageIds::default(),
             backlog: None,
+            is_ahead: false,
             deferred_pushes: DeferredPushes::default(),
         }
     }

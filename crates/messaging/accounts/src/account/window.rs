@@ -7,6 +7,7 @@ use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::{Stanza, StoredMessageId};
 
 use super::effect::AccountInputOutcome;
+use super::offline_state::OfflineMessageState;
 use super::session::AccountSession;
 use super::session_state::SessionBacklog;
 use crate::config::DeliveryWindow;
@@ -113,6 +114,7 @@ impl AccountSession {
         &mut self,
         stanza: Stanza,
         row: StoredMessageId,
+        offline: &OfflineMessageState,
         step: &mut AccountInputOutcome,
     ) -> bool {
         if self.is_held() {
@@ -122,6 +124,7 @@ impl AccountSession {
             // The session already has this message. It was resent because the node of the sender's account crashed.
             return true;
         }
+        self.is_ahead |= offline.is_overtaken_by(self.key.id) && self.takes_messages();
         if let Some(backlog) = &mut self.backlog {
             backlog.last_delivered = Some(row);
         }

@@ -122,6 +122,9 @@ impl Account {
         self.close_revoked(cx.now, step.next_effects());
         self.start_rooms_timer(step);
         self.owed.rescan(!was_online, &self.sessions, &confirmed);
+        if !self.owed.has_unclaimed {
+            self.clear_ahead();
+        }
         for id in registered {
             if let Some(session) = self
                 .sessions

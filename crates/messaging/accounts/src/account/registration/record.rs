@@ -88,6 +88,8 @@ pub(super) struct AccountSessionRecord {
     pub(super) deferred_pushes: Vec<DeferredPushRecord>,
     #[prost(bool, tag = "28")]
     pub(super) has_moved: bool,
+    #[prost(bool, tag = "29")]
+    pub(super) is_ahead: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -305,6 +307,7 @@ mod tests {
             credential_version: None,
             detached_at: None,
             has_moved: false,
+            is_ahead: false,
             is_internal: false,
         }
     }

@@ -68,6 +68,7 @@ pub(super) fn write(
         credential_version: session.credential_version,
         detached_at: session.detached_at,
         has_moved: session.has_moved || (session.suspended && !session.detached),
+        is_ahead: session.is_ahead,
         is_internal: session.credential_version.is_none(),
     }
 }
@@ -87,6 +88,7 @@ pub(super) fn read(
     session.detached = message.detached;
     session.detached_at = message.detached_at;
     session.has_moved = message.has_moved;
+    session.is_ahead = message.is_ahead;
     session.credential_version = message.credential_version;
     session.after = message.after.map(StoredMessageId::from);
     if message.inactive {

@@ -234,6 +234,49 @@ fn another_resource_gets_the_backlog_when_the_first_disconnects() {
 }
 
 #[test]
+fn a_lost_connection_does_not_reorder_the_backlog_s10_1() {
+    const CHAMBER: &str = "juliet@example.com/chamber";
+    const GARDEN: &str = "juliet@example.com/garden";
+    for (next, home_moves) in [
+        (JULIET, false),
+        (JULIET, true),
+        (GARDEN, false),
+        (CHAMBER, false),
+    ] {
+        let mut server = server();
+        (0..100).for_each(|body| send(&mut server, body));
+        server.connect(JULIET);
+        server.send(JULIET, "<presence/>");
+        let first = server.deliveries(JULIET);
+        server.login(CHAMBER);
+        send(&mut server, 100);
+        server.detach(JULIET, Vec::new());
+        if home_moves {
+            server.move_home("juliet@example.com");
+        }
+        assert_eq!(numbers(&server.deliveries(CHAMBER)), [100]);
+        let expected = match next {
+            JULIET => {
+                server.resume(JULIET);
+                server.confirm(JULIET, rows(&first));
+                64..101
+            }
+            GARDEN => {
+                server.connect(GARDEN);
+                server.send(GARDEN, "<presence/>");
+                0..64
+            }
+            _ => {
+                server.disconnect(JULIET, first);
+                0..64
+            }
+        };
+        let got = numbers(&server.deliveries(next));
+        assert_eq!(got, expected.collect::<Vec<_>>(), "{next}");
+    }
+}
+
+#[test]
 fn returned_messages_reach_another_resource_in_order_s10_1() {
     const CHAMBER: &str = "juliet@example.com/chamber";
     let mut server = server();
