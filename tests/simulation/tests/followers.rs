@@ -119,6 +119,7 @@ fn rare_interleavings_keep_the_guarantees() {
         ),
         (23_879, "a room resends an old presence, and refuses a join"),
         (25_157, "a session moves while it reads offline messages"),
+        (27_666, "a session expires after over 200 pushes"),
     ] {
         assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }

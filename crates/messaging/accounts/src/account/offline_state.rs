@@ -178,9 +178,11 @@ impl OfflineMessageState {
         }
     }
 
-    /// Whether this stored message has caused a push notification.
+    /// Whether this stored message has caused a push notification. One that is too old to be remembered needs none,
+    /// because all the newer ones have woken the device.
     pub(super) fn is_notified(&self, row: StoredMessageId) -> bool {
-        self.notified.contains(&row)
+        let is_full = self.notified.len() >= MAX_NOTIFIED_ROWS;
+        self.notified.contains(&row) || is_full && self.notified.first() > Some(&row)
     }
 
     /// Records stored messages that caused a push notification.

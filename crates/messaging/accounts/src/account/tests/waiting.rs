@@ -297,6 +297,20 @@ fn a_message_to_a_detached_session_is_reported_at_once() {
 }
 
 #[test]
+fn a_long_queue_is_not_reported_again_when_its_session_ends() {
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    for id in 0..500 {
+        server.send(ROMEO, &message(&id.to_string()));
+    }
+    let handed = server.deliveries(JULIET);
+    server.detach(JULIET, handed.clone());
+    assert!(!recorder.reported().is_empty());
+    server.disconnect(JULIET, handed);
+    assert!(recorder.reported().is_empty());
+}
+
+#[test]
 fn unconfirmed_messages_are_reported_once_as_a_batch_on_detach() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
