@@ -22,6 +22,8 @@ pub(crate) enum AckPolicy {
     Never,
     Sometimes,
     WhenAsked,
+    /// Not even when all connections are idle.
+    Withheld,
 }
 
 /// A simulated XMPP client.
@@ -107,7 +109,8 @@ impl Client {
     /// Acknowledges received stanzas. Returns whether any were unacknowledged.
     pub(crate) fn acknowledge(&mut self, to_server: &mut VecDeque<ClientToServerItem>) -> bool {
         let stream = self.stream.as_mut().filter(|stream| stream.is_enabled);
-        let has_unreported = stream.is_some_and(|stream| stream.reported != stream.handled);
+        let has_unreported = self.acks != AckPolicy::Withheld
+            && stream.is_some_and(|stream| stream.reported != stream.handled);
         if has_unreported {
             self.send_ack(to_server);
         }

@@ -62,6 +62,10 @@ impl ReceivedStanzaHistory {
 // === impl Checker ===
 
 impl Checker {
+    pub(crate) fn messages_read(&self, stream: StreamId) -> usize {
+        self.seen.get(&stream).map_or(0, |it| it.read.len())
+    }
+
     /// Records whether the session was available for messages to the bare JID when it got the stored message `row`.
     ///
     /// If it was not, older messages to the bare JID may still follow without violating the order. A message with

@@ -2,6 +2,7 @@
 //!
 //! A script fixes the actions; the seed varies the timing. `SIMULATION_SEED=N` runs one timing and prints its events.
 
+mod backlog;
 mod ending;
 mod followers;
 mod interrupted;

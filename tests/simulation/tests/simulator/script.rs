@@ -56,6 +56,16 @@ impl Simulator {
         self.clients[client].jid.clone()
     }
 
+    pub(crate) fn set_acks(&mut self, client: usize, acks: AckPolicy) {
+        self.clients[client].acks = acks;
+    }
+
+    /// The number of one-to-one messages that a client has read in its current session.
+    pub(crate) fn messages_read(&self, client: usize) -> usize {
+        let stream = self.clients[client].stream.as_ref().unwrap();
+        self.context.checker().messages_read(stream.id)
+    }
+
     /// Returns a number below `end` that depends on the seed.
     pub(crate) fn random_below(&mut self, end: usize) -> usize {
         self.random.below(end)

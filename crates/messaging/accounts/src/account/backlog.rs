@@ -325,8 +325,9 @@ impl Account {
 
     /// Stops delivering stored messages to a session that moves to another node, or is saved.
     pub(super) fn suspend(&mut self, id: SessionId) {
-        let others = self.sessions.iter().filter(|it| it.key.id != id);
-        let rows = others
+        let rows = self
+            .sessions
+            .iter()
             .flat_map(|it| &it.backlog)
             .flat_map(|it| &it.routed_rows);
         let confirmed: Vec<_> = rows.filter_map(|(row, had)| had.then_some(*row)).collect();
@@ -362,7 +363,7 @@ impl Account {
     }
 
     /// Removes messages from the backlog of each session that is moving to another node, if another
-    /// client of the account has already received them. Returns their ids.
+    /// client of the account has received them since the session was saved. Returns their ids.
     ///
     /// The caller must mark them as delivered in the message log before the account moves too, or
     /// the account's next node would not know that a client has them.
@@ -370,9 +371,11 @@ impl Account {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
             if let Some(backlog) = &mut session.backlog {
-                let had = backlog.routed_rows.iter().filter(|(_, had)| **had);
-                rows.extend(had.map(|(row, _)| *row));
-                backlog.routed_rows.retain(|_, had| !*had);
+                backlog.routed_rows.retain(|row, had| {
+                    let is_unsaved = *had && !backlog.confirmed.contains(row);
+                    rows.extend(is_unsaved.then_some(*row));
+                    !is_unsaved
+                });
             }
         }
         rows

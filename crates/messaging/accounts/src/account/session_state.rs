@@ -33,7 +33,7 @@ pub(super) struct SessionBacklog {
     ///
     /// They go to no other session, and stay unconfirmed in the message log until this session has them.
     pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
-    /// The confirmed ids in the other sessions' `routed_rows` when this session moved or was saved. It skips these
+    /// The confirmed ids in all sessions' `routed_rows` when this session moved or was saved. It skips these
     /// messages even if those sessions are lost.
     pub(super) confirmed: BTreeSet<StoredMessageId>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.

@@ -103,7 +103,7 @@ impl Account {
             } = registration;
             self.register_room_messages(key.id, &mut unconfirmed);
             self.confirm_room_messages(key.id, &mut some, step);
-            confirmed.extend(some);
+            confirmed.extend(&some);
             registered.push(key.id);
             if self.sessions.get(key.id).is_none() {
                 self.add_registered(key.clone(), &state, cx, step);
@@ -111,6 +111,12 @@ impl Account {
             if let Some(session) = self.sessions.get_mut(key.id) {
                 for row in unconfirmed {
                     session.unconfirmed.add(row);
+                }
+                if let Some(backlog) = &mut session.backlog {
+                    // The state can be older than these deliveries.
+                    for row in &some {
+                        backlog.routed_rows.remove(row);
+                    }
                 }
                 session.has_moved |= session.suspended && !session.detached;
                 session.suspended = is_suspended;
@@ -134,6 +140,7 @@ impl Account {
                 session.restart_scan();
             }
         }
+        confirmed.retain(|row| !self.mark_confirmed_in_backlogs(*row));
         if !confirmed.is_empty() {
             step.next_effects().push(AccountEffect::Confirm(confirmed));
         }

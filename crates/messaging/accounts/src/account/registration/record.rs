@@ -131,6 +131,9 @@ pub(super) struct BacklogRecord {
     /// Ids of messages that a client has confirmed, and that stay unconfirmed in the log for another session's backlog.
     #[prost(message, repeated, tag = "5")]
     pub(super) confirmed: Vec<MessageLogIdRecord>,
+    /// The end of the page that the client must confirm before it gets the next.
+    #[prost(message, optional, tag = "6")]
+    pub(super) last_delivered: Option<MessageLogIdRecord>,
 }
 
 /// A serialised message that is queued for a session but is not in the message log. To preserve the
@@ -296,6 +299,7 @@ mod tests {
                 had: vec![row(12)],
                 unlogged: Vec::new(),
                 confirmed: Vec::new(),
+                last_delivered: None,
             }),
             of_account: Vec::new(),
             pushes: 0,

@@ -136,6 +136,7 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
     BacklogRecord {
         own: own(false),
         had: own(true),
+        last_delivered: backlog.last_delivered.map(Into::into),
         confirmed: backlog.confirmed.iter().copied().map(Into::into).collect(),
         unlogged: backlog
             .unlogged
@@ -164,6 +165,7 @@ fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordDecodeEr
     let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
     Ok(SessionBacklog {
         routed_rows: own.chain(had).collect(),
+        last_delivered: message.last_delivered.map(Into::into),
         confirmed: message.confirmed.into_iter().map(Into::into).collect(),
         unlogged: UnstoredMessageQueue::of(unlogged.into_iter()),
         ..SessionBacklog::default()
