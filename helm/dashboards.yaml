@@ -1193,3 +1193,8 @@ cluster:
         unit: s
         queries:
           '{{instance}}': (rookery_drain_deadline_timestamp_seconds > 0) - time()
+      - title: Drain's wait for the store
+        question: For what share of the time does the store hold up a drain?
+        unit: percentunit
+        queries:
+          '{{instance}}': rate(rookery_drain_store_wait_seconds_sum[$__rate_interval])

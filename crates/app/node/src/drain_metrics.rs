@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use rookery_lifecycle::Clock;
-use rookery_telemetry::{CounterFamily, DurationGauge, GaugeFamily, MetricRegistry, label};
+use rookery_telemetry::{
+    CounterFamily, DurationGauge, GaugeFamily, Histogram, MetricRegistry, label,
+};
 
 label! {
     /// Metric label that distinguishes a draining node's initial session count from its current one.
@@ -33,6 +35,7 @@ pub(crate) struct DrainMetrics {
     sessions: GaugeFamily<DrainSessionCountLabel>,
     outcomes: CounterFamily<DrainedSessionOutcome>,
     deadline: DurationGauge,
+    pub(crate) store_waits: Histogram,
 }
 
 // === impl DrainMetrics ===
@@ -59,6 +62,11 @@ impl DrainMetrics {
                 )
                 .get(())
                 .clone(),
+            store_waits: registry.histogram(
+                "drain_store_wait_seconds",
+                "Time for which a drain or a rebalance waits for the store before it disconnects \
+                 more clients.",
+            ),
         })
     }
 

@@ -19,7 +19,7 @@ use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::drain_gate::DrainGate;
+use crate::drain_gate::{DrainGate, StoreCheck};
 use crate::drain_metrics::{DrainMetrics, DrainedSessionOutcome};
 use crate::settings::RunningSettings;
 
@@ -82,12 +82,9 @@ impl NodeDrainCoordinator {
 
     fn gate(&self, deadline: Option<Instant>) -> DrainGate {
         let sessions = self.listening.local_sessions();
-        DrainGate::new(
-            sessions,
-            Arc::clone(&self.store),
-            self.clock.clone(),
-            deadline,
-        )
+        let waits = self.drain_metrics.store_waits.clone();
+        let check = StoreCheck::new(self.clock.clone(), deadline, waits);
+        DrainGate::new(sessions, Arc::clone(&self.store), check)
     }
 
     async fn rebalance(self) {

@@ -21,6 +21,10 @@ pub(super) struct AckedPresence {
 }
 
 impl AckedPresence {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn add(&mut self, number: u64, message: &PeerMessage) {
         if let PeerMessage::FromSession(session, SessionToAccountMessage::Submit(batch)) = message
             && batch.iter().any(is_presence)

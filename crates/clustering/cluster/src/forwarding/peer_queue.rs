@@ -140,7 +140,7 @@ impl PeerQueue {
         let posted = self.posted.lock();
         (!posted.is_closed).then(|| PeerQueueDepth {
             messages: posted.messages,
-            bytes: posted.bytes,
+            bytes: posted.bytes + outstanding.retained_bytes(),
             last: posted.last,
             first: outstanding.first(),
         })

@@ -89,6 +89,11 @@ impl SendWindow {
         self.first
     }
 
+    /// The size of the acknowledged presence that is kept for a resend.
+    pub(super) fn retained_bytes(&self) -> usize {
+        self.acked_presence.bytes()
+    }
+
     pub(super) fn new_stream(&mut self) -> u64 {
         self.stream += 1;
         self.is_open = false;
