@@ -63,6 +63,22 @@ def empty_node(cluster: ClusterOnPostgres, how: str) -> float:
     return time.monotonic() - started
 
 
+def logins_under_load(cluster: ClusterOnPostgres, arguments: argparse.Namespace) -> float:
+    """Times fresh logins beside the same messages. Each resumption begins with a login, so this is a drain's floor."""
+    users, readers = Group("fresh", arguments.sessions, 0), Group("reader", 1001, 0)
+    cluster.import_accounts([users, readers])
+    first, _, last = (f"127.0.0.1:{port}" for port in cluster.clients)
+    load = ["--rate", str(arguments.rate), "--warm-up", "0", "--seconds", "600"]
+    with (
+        bench(cluster, readers, "travel", "--server", first, "--nodes", last, "--elsewhere", first, *load) as messages,
+        bench(cluster, users, "login", "--server", first, "--nodes", last) as clients,
+    ):
+        seconds = float(report_of(clients)["seconds"])
+        if messages.poll() is not None:
+            raise SystemExit("the messages ended before the logins")
+    return seconds
+
+
 def measure(cluster: ClusterOnPostgres, arguments: argparse.Namespace) -> None:
     # The first account writes to all others.
     users = Group("user", arguments.sessions + 1, 0)
@@ -87,6 +103,8 @@ def measure(cluster: ClusterOnPostgres, arguments: argparse.Namespace) -> None:
     )
     if clients.returncode != 0 or report["done"] < arguments.sessions:
         raise SystemExit(f"sessions or messages are missing after {seconds} s of load; see --seconds")
+    loaded = logins_under_load(cluster, arguments)
+    print(f"fresh logins beside the messages {loaded:.1f} s; the {arguments.how} took {total / loaded:.2f} times that")
 
 
 def main() -> None:

@@ -232,12 +232,14 @@ class Benchmark:
             for _ in range(self.options.repeats):
                 load.restart()
                 self.first_messages(load, "first message after a restart")
-                load.await_unloading()
-                self.first_messages(load, "first message after a quiet minute")
             for room, members in self.rooms.items():
                 with load.online(members) as clients:
                     load.messages(room, len(members), clients, 1)
                     self.warm_messages(load, room, clients)
+            # Last, so that the database connections have their plans, as on a long-running server.
+            for _ in range(self.options.repeats):
+                load.await_unloading()
+                self.first_messages(load, "first message after a quiet minute")
 
     def ejabberd(self) -> None:
         server = GroupEjabberd(self.folder / "ejabberd", self.postgres, self.rooms)
