@@ -112,14 +112,15 @@ impl Account {
                 for row in unconfirmed {
                     session.unconfirmed.add(row);
                 }
-                if let Some(backlog) = &mut session.backlog {
-                    // The state can be older than these deliveries.
-                    for row in &some {
-                        backlog.routed_rows.remove(row);
-                    }
-                }
                 session.has_moved |= session.suspended && !session.detached;
                 session.suspended = is_suspended;
+            }
+            let session = self.sessions.get_mut(key.id);
+            if let Some(backlog) = session.and_then(|it| it.backlog.as_mut()) {
+                // The state can be older than these deliveries.
+                for row in &some {
+                    backlog.routed_rows.remove(row);
+                }
             }
         }
         if !was_online && !self.sessions.is_empty() {
