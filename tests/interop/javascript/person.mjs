@@ -74,6 +74,8 @@ export function person(username, options = {}) {
 /** Plays a scene to its end, and ends the process with what came of it. */
 export async function play(scenes) {
   const [name, ...rest] = process.argv.slice(2);
+  // Node.js exits silently, with status 0, when only promises are pending.
+  process.once("beforeExit", () => assert.fail(`${name} waits for a promise that cannot settle`));
   try {
     await scenes[name](...rest);
   } catch (error) {

@@ -7,6 +7,15 @@ const { createClient } = await library("stanza");
 const service = process.env.TEST_SERVICE;
 const transports = service.startsWith("http") ? { bosh: service, websocket: false } : { bosh: false, websocket: service };
 
+/** stanza.js handles BOSH responses as they arrive on its two connections. XEP-0124 §14.2 requires the order of the requests. */
+function orderResponses({ channels }) {
+  let previous;
+  for (const channel of channels) {
+    const send = channel.send.bind(channel);
+    channel.send = (rid, body) => (previous = Promise.all([send(rid, body), previous]).then(([response]) => response));
+  }
+}
+
 function person(name) {
   const client = createClient({ jid: `${name}@localhost`, password: process.env.TEST_PASSWORD, transports });
   client.heard = [];
@@ -18,7 +27,16 @@ function person(name) {
     });
     client.on("auth:failed", () => reject(new Error("the login failed")));
     client.connect();
+    if (transports.bosh) orderResponses(client.transport);
   });
+}
+
+/** Waits for the server to end the stream. Over BOSH, `disconnect()` never settles if an acknowledgement is still queued. */
+async function logOut(client) {
+  let ended = false;
+  client.once("stream:end", () => (ended = true));
+  client.disconnect();
+  await until("the end of the stream", () => ended);
 }
 
 /** Two people say something to each other. */
@@ -28,7 +46,7 @@ async function talk() {
   for (const body of said) romeo.sendMessage({ to: juliet.jid, type: "chat", body });
   await until("all messages", () => juliet.heard.length >= said.length);
   assert.deepEqual(juliet.heard, said);
-  for (const somebody of [romeo, juliet]) await somebody.disconnect();
+  for (const somebody of [romeo, juliet]) await logOut(somebody);
 }
 
 play({ talk });
