@@ -39,3 +39,33 @@ fn a_moved_session_keeps_its_backlog() {
         });
     }
 }
+
+/// Regression: the moving session missed the messages that the other device confirmed meanwhile.
+#[test]
+fn both_devices_get_the_messages_sent_during_a_move() {
+    for (desktop_node, is_drain) in [(0, false), (1, false), (2, false), (0, true), (1, true)] {
+        run_scenario(CHAT, async |sim| {
+            let romeo = sim.log_in("romeo/one", 0).await;
+            let phone = sim.log_in("juliet/one", 1).await;
+            let desktop = sim.log_in("juliet/two", desktop_node).await;
+            let juliet = sim.jid(phone).bare().to_jid();
+            sim.settle(QUIET_TIME).await;
+            if is_drain {
+                sim.drain(1);
+            } else {
+                sim.resume_on(phone, 2);
+            }
+            for _ in 0..60 {
+                sim.send_to(romeo, &juliet, false);
+                sim.run_for(20).await;
+                sim.reconnect();
+            }
+            sim.settle(QUIET_TIME).await;
+            // The drain may have disconnected a device after the last message.
+            sim.reconnect();
+            sim.settle(QUIET_TIME).await;
+            let read = [phone, desktop].map(|it| sim.messages_read(it));
+            assert_eq!(read, [60, 60], "node {desktop_node}, drain: {is_drain}");
+        });
+    }
+}

@@ -7,7 +7,7 @@
 //! Offline messages (stored messages that no session has) go to one session at a time: the first that accepts
 //! messages, preferring one that has had no newer message, and then one with a connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::SessionId;
 use rookery_stanza::{StoredMessageId, ns};
@@ -325,20 +325,20 @@ impl Account {
 
     /// Stops delivering stored messages to a session that moves to another node, or is saved.
     pub(super) fn suspend(&mut self, id: SessionId) {
-        let rows = self
-            .sessions
-            .iter()
-            .flat_map(|it| &it.backlog)
-            .flat_map(|it| &it.routed_rows);
-        let confirmed: Vec<_> = rows.filter_map(|(row, had)| had.then_some(*row)).collect();
+        let confirmed = self.confirmed_in_backlogs();
         if let Some(session) = self.sessions.get_mut(id) {
             session.suspended = true;
-            session
-                .backlog
-                .get_or_insert_default()
-                .confirmed
-                .extend(confirmed);
+            let backlog = session.backlog.get_or_insert_default();
+            backlog.confirmed.extend(confirmed);
+            backlog.suspended_after = Some(self.owed.last.map_or(0, StoredMessageId::order));
         }
+    }
+
+    /// The stored messages that one client has confirmed, and that wait in the backlog of another session.
+    pub(super) fn confirmed_in_backlogs(&self) -> BTreeSet<StoredMessageId> {
+        let backlogs = self.sessions.iter().flat_map(|it| &it.backlog);
+        let rows = backlogs.flat_map(|it| &it.routed_rows);
+        rows.filter_map(|(row, had)| had.then_some(*row)).collect()
     }
 
     /// Handles a failed read of stored messages. The read is retried when the account handles its next stanza or event.
@@ -360,25 +360,6 @@ impl Account {
             (*had, is_to_come) = (true, true);
         }
         is_to_come
-    }
-
-    /// Removes messages from the backlog of each session that is moving to another node, if another
-    /// client of the account has received them since the session was saved. Returns their ids.
-    ///
-    /// The caller must mark them as delivered in the message log before the account moves too, or
-    /// the account's next node would not know that a client has them.
-    pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
-        let mut rows = Vec::new();
-        for session in self.sessions.iter_mut().filter(|it| it.suspended) {
-            if let Some(backlog) = &mut session.backlog {
-                backlog.routed_rows.retain(|row, had| {
-                    let is_unsaved = *had && !backlog.confirmed.contains(row);
-                    rows.extend(is_unsaved.then_some(*row));
-                    !is_unsaved
-                });
-            }
-        }
-        rows
     }
 
     /// Discards the queue of stored messages that an ended session had yet to receive. They become offline messages,
