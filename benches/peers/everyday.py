@@ -206,7 +206,7 @@ def table(results: Results, options: argparse.Namespace) -> str:
         medians["first logins: with delay / without"] = kept
     ratios = [pair for pair in RATIOS if {*pair} <= {*options.servers}]
     head = [*options.servers, *(" / ".join(pair) for pair in ratios)]
-    lines = [[f"median of {options.repeats}", *head], ["---", *["---:"] * len(head)]]
+    lines = [[f"median of {options.repeats * options.rounds}", *head], ["---", *["---:"] * len(head)]]
     for label, values in medians.items():
         cells = [values.get(name) for name in options.servers]
         cells += [values[own] / values[other] if own in values and values.get(other) else None for own, other in ratios]
@@ -227,6 +227,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=ROWS)
     parser.add_argument("--servers", nargs="+", choices=list(ROWS_BY_SERVER))
     parser.add_argument("--repeats", type=positive, default=3, help="runs of each row on each server")
+    parser.add_argument("--rounds", type=positive, default=1, help="how often the servers take turns")
     parser.add_argument("--seconds", type=positive, default=10, help="length of each measurement of phones")
     parser.add_argument("--warm-up", type=positive, default=2, help="seconds of load before it")
     parser.add_argument("--settle", type=positive, default=10, help="seconds after it until a stanza counts as lost")
@@ -257,7 +258,7 @@ def main() -> int:
         postgres = stack.enter_context(replicated_postgres()) if any(map(is_cluster, options.servers)) else None
         benchmark = Benchmark(options, postgres)
         try:
-            for name in options.servers:
+            for name in options.servers * options.rounds:
                 rows = [row for row in ROWS_BY_SERVER[name] if row in options.rows]
                 # The delayed row has a cluster of its own, so that the others do not pay for the proxy.
                 if direct := [row for row in rows if row != "delayed"]:
