@@ -16,6 +16,9 @@ use super::peer_queue::PeerQueue;
 /// How long an exiting node waits for its peers.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long it then waits for exiting peers to acknowledge its `Flush`. They may be gone already.
+const LINGER: Duration = Duration::from_millis(200);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl PeerForwarder ===
@@ -32,12 +35,14 @@ impl PeerForwarder {
             let number = queue.post(PeerMessage::Flush.into()).unwrap_or(0);
             queue.flush.store(number, Ordering::Release);
         }
-        let is_flushed = |queue: &Arc<PeerQueue>| {
+        let is_acknowledged = |queue: &Arc<PeerQueue>| {
             let flush = queue.flush.load(Ordering::Acquire);
+            queue.depth().is_none_or(|it| it.first > flush)
+        };
+        let is_flushed = |queue: &Arc<PeerQueue>| {
             queue.is_peer_exiting.load(Ordering::Acquire)
-                || queue
-                    .depth()
-                    .is_none_or(|it| it.first > flush && !none_serves())
+                || queue.depth().is_none()
+                || is_acknowledged(queue) && !none_serves()
         };
         if timeout(FLUSH_TIMEOUT, until(|| queues.iter().all(is_flushed)))
             .await
@@ -48,6 +53,8 @@ impl PeerForwarder {
                  exiting anyway, so that node may send some stanzas twice"
             );
         }
+        // An exiting peer may be waiting for this node's `Flush`, which could still be in the queue.
+        drop(timeout(LINGER, until(|| queues.iter().all(is_acknowledged))).await);
     }
 
     /// Handles a `Flush` message, with which node `from` asks whether it can exit. The `Flush` is

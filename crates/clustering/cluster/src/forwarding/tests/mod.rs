@@ -301,6 +301,14 @@ async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
 }
 
 #[tokio::test]
+async fn the_last_node_to_exit_waits_for_its_flush_to_arrive() {
+    let (first, second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
+    first.forwarder.flush(vec![SECOND], || false).await;
+    let flush = std::pin::pin!(second.forwarder.flush(vec![first.node], || true));
+    assert!(futures_util::FutureExt::now_or_never(flush).is_none());
+}
+
+#[tokio::test]
 async fn two_exiting_nodes_do_not_wait_for_each_other() {
     let (first, second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let flushes = [(&first, SECOND), (&second, first.node)];
