@@ -231,6 +231,9 @@ pub trait ClusterPeerRouting: Send + Sync + fmt::Debug {
     /// binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
+    /// Whether `node` runs version 0.1.0, which ignores the backlogs that a session's state carries for moving sessions.
+    fn ignores_moving_backlogs(&self, node: NodeId) -> bool;
+
     /// Whether any node of the cluster is serving clients. If none is, all are stopping or
     /// starting, and may have saved their sessions to disk.
     fn is_any_serving(&self) -> bool;

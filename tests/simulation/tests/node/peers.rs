@@ -107,6 +107,10 @@ impl ClusterPeerRouting for InstrumentedPeerRouting {
         self.nodes.sessions(account)
     }
 
+    fn ignores_moving_backlogs(&self, node: NodeId) -> bool {
+        self.nodes.ignores_moving_backlogs(node)
+    }
+
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
         self.nodes.moved_sessions(account)
     }

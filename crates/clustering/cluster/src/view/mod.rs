@@ -232,6 +232,10 @@ impl ClusterPeerRouting for ClusterRouter {
         sessions
     }
 
+    fn ignores_moving_backlogs(&self, node: NodeId) -> bool {
+        self.forwarder.ignores_moving_backlogs(node)
+    }
+
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
         let routes = self.table.routes(account).into_iter();
         let moved = routes.filter(|route| route.moved_to.is_some());

@@ -463,7 +463,7 @@ fn batches(lines: &mut GoldenBytesChecker) {
         run: 7,
         received: 299,
         settled: vec![1, 298],
-        original_indexes: false,
+        ..Progress::default()
     });
 }
 
@@ -491,6 +491,10 @@ fn added_fields(lines: &mut GoldenBytesChecker) {
     lines.add(Bind {
         credential_version: Some(7),
         ..Bind::default()
+    });
+    lines.add(Progress {
+        moving_backlogs: true,
+        ..Progress::default()
     });
 }
 

@@ -3,7 +3,7 @@
 //! A moving session's own state is from the start of its move, so the account's other sessions carry the rest. Otherwise
 //! it would miss each such message that another client confirms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::SessionId;
 use rookery_stanza::StoredMessageId;
@@ -55,21 +55,35 @@ impl Account {
         confirmed
     }
 
-    /// Removes the confirmed messages from the backlogs of moving sessions, if no session can tell the account's next
-    /// node of the confirmation. Returns their ids.
-    ///
-    /// The caller must mark them as delivered in the message log before the account moves too.
+    /// Removes from the backlogs of moving sessions the messages that another client has confirmed since they were
+    /// saved. Returns their ids, which the caller must confirm in the message log before the account moves too.
     pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
+        self.take_confirmed_except(&BTreeSet::new())
+    }
+
+    /// Like [`Self::take_confirmed_by_others`], but leaves the messages that another session's state carries.
+    pub fn take_uncarried_confirmations(&mut self) -> Vec<StoredMessageId> {
         if self.sessions.iter().any(|it| !it.suspended) {
             return Vec::new();
         }
-        let mut rows = self.confirmed_in_backlogs();
-        for backlog in self.sessions.iter().flat_map(|it| &it.backlog) {
-            rows.retain(|row| !backlog.confirmed.contains(row));
+        let backlogs = self.sessions.iter().flat_map(|it| &it.backlog);
+        let carried = backlogs.flat_map(|it| &it.confirmed).copied().collect();
+        self.take_confirmed_except(&carried)
+    }
+
+    fn take_confirmed_except(
+        &mut self,
+        carried: &BTreeSet<StoredMessageId>,
+    ) -> Vec<StoredMessageId> {
+        let mut rows = Vec::new();
+        let moving = self.sessions.iter_mut().filter(|it| it.suspended);
+        for backlog in moving.flat_map(|it| &mut it.backlog) {
+            backlog.routed_rows.retain(|row, had| {
+                let is_unsaved = *had && !backlog.confirmed.contains(row) && !carried.contains(row);
+                rows.extend(is_unsaved.then_some(*row));
+                !is_unsaved
+            });
         }
-        for backlog in self.sessions.iter_mut().flat_map(|it| &mut it.backlog) {
-            backlog.routed_rows.retain(|row, _| !rows.contains(row));
-        }
-        rows.into_iter().collect()
+        rows
     }
 }

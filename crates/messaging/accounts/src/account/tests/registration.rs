@@ -201,6 +201,32 @@ fn a_suspended_session_gets_no_message_ahead_of_its_backlog_rfc6120_s10_1() {
     assert_eq!(server.received(JULIET), Vec::<String>::new());
 }
 
+#[test]
+fn a_confirmation_during_a_move_is_either_carried_or_stored() {
+    for (is_carrier_online, is_next_home_old) in [(true, false), (true, true), (false, false)] {
+        let mut server = TestServer::new(&["romeo", "juliet"]);
+        let account = bare("romeo@example.com");
+        let moving = SessionId(server.connect(ORCHARD));
+        server.send(ORCHARD, "<presence/>");
+        server.login(SQUARE);
+        server.login(JULIET);
+        server.input(&account, AccountInput::Suspend(moving));
+        server.send(JULIET, &chat("romeo@example.com", 0));
+        let row = server.owed("romeo@example.com")[0].id;
+        server.confirm(SQUARE, vec![row]);
+        if !is_carrier_online {
+            server.disconnect(SQUARE, Vec::new());
+        }
+        let home = &mut server.accounts.get_mut(&account).unwrap().account;
+        let to_store = if is_next_home_old {
+            home.take_confirmed_by_others()
+        } else {
+            home.take_uncarried_confirmations()
+        };
+        assert_eq!(to_store == [row], is_next_home_old || !is_carrier_online);
+    }
+}
+
 fn chat(to: &str, number: usize) -> String {
     format!("<message to='{to}' type='chat'><body>{number}</body></message>")
 }

@@ -238,7 +238,12 @@ impl AccountToNodeRouter<'_> {
             return true;
         }
         slot.home.scheduler.is_leaving = true;
-        let had = slot.home.account.take_confirmed_by_others();
+        let next = self.local.remote.as_ref().zip(there);
+        let had = if next.is_some_and(|(it, node)| it.nodes.ignores_moving_backlogs(node)) {
+            slot.home.account.take_confirmed_by_others()
+        } else {
+            slot.home.account.take_uncarried_confirmations()
+        };
         if !had.is_empty() {
             self.local.confirm(account, had);
             return false;
