@@ -7,7 +7,7 @@
 //! Offline messages (stored messages that no session has) go to one session at a time: the first that accepts
 //! messages, preferring one that has had no newer message, and then one with a connection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rookery_delivery::SessionId;
 use rookery_stanza::{StoredMessageId, ns};
@@ -325,20 +325,20 @@ impl Account {
 
     /// Stops delivering stored messages to a session that moves to another node, or is saved.
     pub(super) fn suspend(&mut self, id: SessionId) {
-        let confirmed = self.confirmed_in_backlogs();
+        let rows = self
+            .sessions
+            .iter()
+            .flat_map(|it| &it.backlog)
+            .flat_map(|it| &it.routed_rows);
+        let confirmed: Vec<_> = rows.filter_map(|(row, had)| had.then_some(*row)).collect();
         if let Some(session) = self.sessions.get_mut(id) {
             session.suspended = true;
-            let backlog = session.backlog.get_or_insert_default();
-            backlog.confirmed.extend(confirmed);
-            backlog.suspended_after = Some(self.owed.last.map_or(0, StoredMessageId::order));
+            session
+                .backlog
+                .get_or_insert_default()
+                .confirmed
+                .extend(confirmed);
         }
-    }
-
-    /// The stored messages that one client has confirmed, and that wait in the backlog of another session.
-    pub(super) fn confirmed_in_backlogs(&self) -> BTreeSet<StoredMessageId> {
-        let backlogs = self.sessions.iter().flat_map(|it| &it.backlog);
-        let rows = backlogs.flat_map(|it| &it.routed_rows);
-        rows.filter_map(|(row, had)| had.then_some(*row)).collect()
     }
 
     /// Handles a failed read of stored messages. The read is retried when the account handles its next stanza or event.

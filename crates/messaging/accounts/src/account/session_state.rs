@@ -36,8 +36,6 @@ pub(super) struct SessionBacklog {
     /// The confirmed ids in all sessions' `routed_rows` when this session moved or was saved. It skips these
     /// messages even if those sessions are lost.
     pub(super) confirmed: BTreeSet<StoredMessageId>,
-    /// The sort key of the newest stored message when the session began to move. `None` once it gets messages again.
-    pub(super) suspended_after: Option<u64>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnstoredMessageQueue,
     /// Whether `routed_rows` may be incomplete, so that the session also gets the stored messages that name its
@@ -66,15 +64,6 @@ pub struct ClientUnackedMessageIds {
     /// Each id with the size of its message, or 0 if that is unknown.
     rows: VecDeque<(StoredMessageId, usize)>,
     bytes: usize,
-}
-
-// === impl SessionBacklog ===
-
-impl SessionBacklog {
-    /// Whether this message was stored during the session's move.
-    pub(super) fn is_after_suspension(&self, row: StoredMessageId) -> bool {
-        self.suspended_after.is_some_and(|it| it < row.order())
-    }
 }
 
 // === impl UnstoredMessageQueue ===

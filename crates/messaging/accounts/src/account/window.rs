@@ -126,7 +126,7 @@ impl AccountSession {
         }
         self.is_ahead |= offline.is_overtaken_by(self.key.id) && self.takes_messages();
         if let Some(backlog) = &mut self.backlog {
-            (backlog.last_delivered, backlog.suspended_after) = (Some(row), None);
+            backlog.last_delivered = Some(row);
         }
         let delivery = SessionDelivery {
             stanza,

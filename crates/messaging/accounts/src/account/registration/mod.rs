@@ -10,8 +10,6 @@ mod moving;
 mod record;
 mod session;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use rookery_delivery::{
     SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
@@ -22,7 +20,7 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
 use super::{Account, AccountExistence, AccountInputContext};
-use record::{AccountSessionRecord, BacklogRecord, FeatureStateRecord, LegacyAccountRecord};
+use record::{AccountSessionRecord, FeatureStateRecord, LegacyAccountRecord};
 
 /// Decodes the legacy record in which earlier versions saved all sessions of an account.
 pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, StoreError> {
@@ -55,7 +53,7 @@ impl Account {
         message.room_positions = self.saved_room_positions(id);
         message.room_confirmations = self.saved_room_confirmations(session);
         message.deferred_pushes = session::write_pushes(self.saved_pushes(session));
-        message.moving_backlogs = self.moving_backlogs(id);
+        message.moving_backlogs = self.confirmed_during_moves().map(Into::into).collect();
         let state = message.to_record();
         Some((
             state.into(),
@@ -97,7 +95,6 @@ impl Account {
     ) {
         let was_online = !self.sessions.is_empty();
         let (mut confirmed, mut registered) = (Vec::new(), Vec::new());
-        let (mut moving, mut restored) = (Vec::new(), Vec::new());
         for registration in sessions {
             let SessionRegistration {
                 key,
@@ -109,10 +106,9 @@ impl Account {
             self.register_room_messages(key.id, &mut unconfirmed);
             self.confirm_room_messages(key.id, &mut some, step);
             confirmed.extend(&some);
-            registered.push((key.id, some));
+            registered.push(key.id);
             if self.sessions.get(key.id).is_none() {
-                restored.push(key.id);
-                moving.extend(self.add_registered(key.clone(), &state, cx, step));
+                confirmed.extend(self.add_registered(key.clone(), &state, cx, step));
             }
             if let Some(session) = self.sessions.get_mut(key.id) {
                 for row in unconfirmed {
@@ -121,13 +117,10 @@ impl Account {
                 session.has_moved |= session.suspended && !session.detached;
                 session.suspended = is_suspended;
             }
-        }
-        confirmed.extend(self.restore_moving_backlogs(moving, &restored));
-        for (id, received) in &registered {
-            let session = self.sessions.get_mut(*id);
+            let session = self.sessions.get_mut(key.id);
             if let Some(backlog) = session.and_then(|it| it.backlog.as_mut()) {
                 // The state can be older than these deliveries.
-                for row in received {
+                for row in &some {
                     backlog.routed_rows.remove(row);
                 }
             }
@@ -141,7 +134,7 @@ impl Account {
         if !self.owed.has_unclaimed {
             self.clear_ahead();
         }
-        for (id, _) in registered {
+        for id in registered {
             if let Some(session) = self
                 .sessions
                 .get_mut(id)
@@ -157,14 +150,14 @@ impl Account {
     }
 
     /// Adds a session that was bound before this node took over the account. Closes the session if the account no
-    /// longer exists or the session's state is unreadable. Returns the backlogs that it carries for moving sessions.
+    /// longer exists or the session's state is unreadable. Returns the confirmations that the state carries.
     fn add_registered(
         &mut self,
         key: SessionKey,
         state: &[u8],
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
-    ) -> BTreeMap<u64, BacklogRecord> {
+    ) -> Vec<StoredMessageId> {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
             self.existence = AccountExistence::Anonymous;
         }
@@ -172,8 +165,8 @@ impl Account {
             key.id,
             (!self.exists()).then_some(SessionCloseReason::NotAuthorized),
         );
-        let moving = self.restore_session(key.clone(), state, cx);
-        if let Err(error) = &moving {
+        let confirmed = self.restore_session(key.clone(), state, cx);
+        if let Err(error) = &confirmed {
             tracing::error!(session = %key.jid, %error, "cannot decode a session's saved state after this node took over its account; the session is closed and the client must log in again");
             if self.sessions.get(id).is_none() {
                 self.sessions.add(key);
@@ -187,17 +180,17 @@ impl Account {
         if let Some(reason) = end {
             self.displace(id, reason, step.next_effects());
         }
-        moving.unwrap_or_default()
+        confirmed.unwrap_or_default()
     }
 
     /// Adds a session from its serialised `state`, including its presence and the data that
-    /// features keep for the session and the account.
+    /// features keep for the session and the account. Returns the confirmations that it carries.
     fn restore_session(
         &mut self,
         key: SessionKey,
         state: &[u8],
         cx: &AccountInputContext<'_>,
-    ) -> Result<BTreeMap<u64, BacklogRecord>, StoreError> {
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         if state.is_empty() {
             // The account's previous node crashed before it sent any state for this session, so start with none.
             let id = key.id;
@@ -205,14 +198,14 @@ impl Account {
             if let Some(session) = self.sessions.get_mut(id) {
                 session.credential_version = Some(self.access.version(None));
             }
-            return Ok(BTreeMap::new());
+            return Ok(Vec::new());
         }
         let (id, mut message) = (key.id, AccountSessionRecord::from_record(state)?);
         let corrupt =
             |error| StoreError::Corrupt(format!("{}: {error}", AccountSessionRecord::NAME));
         self.pushes = self.pushes.max(message.pushes);
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
-        let moving = std::mem::take(&mut message.moving_backlogs);
+        let confirmed = std::mem::take(&mut message.moving_backlogs);
         let of_account = std::mem::take(&mut message.of_account);
         self.restore_room_positions(id, std::mem::take(&mut message.room_positions));
         self.restore_room_confirmations(&message.room_confirmations);
@@ -239,6 +232,6 @@ impl Account {
         if let Some(session) = self.sessions.get_mut(id) {
             session.restore_feature_state(kept);
         }
-        Ok(moving)
+        Ok(confirmed.into_iter().map(Into::into).collect())
     }
 }

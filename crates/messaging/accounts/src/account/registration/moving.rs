@@ -1,58 +1,22 @@
-//! Tells an account's next node about the messages that were routed to a session while it moved.
+//! Tells an account's next node which messages in a moving session's backlog another client has confirmed.
 //!
-//! A moving session's own state is from the start of its move, so the account's other sessions carry the rest. Otherwise
-//! it would miss each such message that another client confirms.
+//! The message log must keep them until that session has them, and its own state is from the start of its move. So the
+//! states of the account's other sessions carry their ids.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use rookery_delivery::SessionId;
 use rookery_stanza::StoredMessageId;
 
-use super::record::BacklogRecord;
 use crate::account::Account;
 
 impl Account {
-    /// What has changed in the backlogs of the moving sessions, apart from `carrier`, since they were saved.
-    pub(super) fn moving_backlogs(&self, carrier: SessionId) -> BTreeMap<u64, BacklogRecord> {
-        let mut records = BTreeMap::<u64, BacklogRecord>::new();
-        for session in self.sessions.iter().filter(|it| it.key.id != carrier) {
-            let Some(backlog) = session.backlog.as_ref().filter(|_| session.suspended) else {
-                continue;
-            };
-            let id = session.key.id.0;
-            for (&row, &had) in &backlog.routed_rows {
-                if had && !backlog.confirmed.contains(&row) {
-                    records.entry(id).or_default().had.push(row.into());
-                } else if backlog.is_after_suspension(row) {
-                    records.entry(id).or_default().own.push(row.into());
-                }
-            }
-        }
-        records
-    }
-
-    /// Completes the backlogs of the sessions that were just `restored`. Returns the ids of the confirmed messages.
-    pub(super) fn restore_moving_backlogs(
-        &mut self,
-        records: Vec<(u64, BacklogRecord)>,
-        restored: &[SessionId],
-    ) -> Vec<StoredMessageId> {
-        let mut confirmed = Vec::new();
-        for (id, BacklogRecord { own, had, .. }) in records {
-            confirmed.extend(had.iter().copied().map(StoredMessageId::from));
-            let session = self.sessions.get_mut(SessionId(id));
-            let session = session.filter(|it| restored.contains(&it.key.id));
-            let Some(backlog) = session.and_then(|it| it.backlog.as_mut()) else {
-                continue;
-            };
-            for row in own.into_iter().chain(had).map(StoredMessageId::from) {
-                // The session's own state decides about earlier messages: the record may be from a previous move.
-                if backlog.is_after_suspension(row) {
-                    backlog.routed_rows.entry(row).or_default();
-                }
-            }
-        }
-        confirmed
+    /// The messages in the backlogs of moving sessions that were confirmed after the move began.
+    pub(super) fn confirmed_during_moves(&self) -> impl Iterator<Item = StoredMessageId> {
+        let moving = self.sessions.iter().filter(|it| it.suspended);
+        moving.flat_map(|it| &it.backlog).flat_map(|backlog| {
+            let rows = backlog.routed_rows.iter();
+            rows.filter_map(|(row, had)| (*had && !backlog.confirmed.contains(row)).then_some(*row))
+        })
     }
 
     /// Removes from the backlogs of moving sessions the messages that another client has confirmed since they were

@@ -90,9 +90,9 @@ pub(super) struct AccountSessionRecord {
     pub(super) has_moved: bool,
     #[prost(bool, tag = "29")]
     pub(super) is_ahead: bool,
-    /// The changes to the backlogs of the account's other sessions since they began to move, by session id.
-    #[prost(btree_map = "fixed64, message", tag = "30")]
-    pub(super) moving_backlogs: BTreeMap<u64, BacklogRecord>,
+    /// The messages in the backlogs of the account's moving sessions that were confirmed after the move began.
+    #[prost(message, repeated, tag = "30")]
+    pub(super) moving_backlogs: Vec<MessageLogIdRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,9 +137,6 @@ pub(super) struct BacklogRecord {
     /// The end of the page that the client must confirm before it gets the next.
     #[prost(message, optional, tag = "6")]
     pub(super) last_delivered: Option<MessageLogIdRecord>,
-    /// The sort key of the newest stored message when the session began to move.
-    #[prost(uint64, optional, tag = "7")]
-    pub(super) suspended_after: Option<u64>,
 }
 
 /// A serialised message that is queued for a session but is not in the message log. To preserve the
@@ -306,7 +303,6 @@ mod tests {
                 unlogged: Vec::new(),
                 confirmed: Vec::new(),
                 last_delivered: None,
-                suspended_after: None,
             }),
             of_account: Vec::new(),
             pushes: 0,
@@ -319,7 +315,7 @@ mod tests {
             detached_at: None,
             has_moved: false,
             is_ahead: false,
-            moving_backlogs: [].into(),
+            moving_backlogs: Vec::new(),
             is_internal: false,
         }
     }

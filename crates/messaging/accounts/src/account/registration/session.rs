@@ -69,7 +69,7 @@ pub(super) fn write(
         detached_at: session.detached_at,
         has_moved: session.has_moved || (session.suspended && !session.detached),
         is_ahead: session.is_ahead,
-        moving_backlogs: [].into(),
+        moving_backlogs: Vec::new(),
         is_internal: session.credential_version.is_none(),
     }
 }
@@ -138,7 +138,6 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
         own: own(false),
         had: own(true),
         last_delivered: backlog.last_delivered.map(Into::into),
-        suspended_after: backlog.suspended_after,
         confirmed: backlog.confirmed.iter().copied().map(Into::into).collect(),
         unlogged: backlog
             .unlogged
@@ -168,7 +167,6 @@ fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordDecodeEr
     Ok(SessionBacklog {
         routed_rows: own.chain(had).collect(),
         last_delivered: message.last_delivered.map(Into::into),
-        suspended_after: message.suspended_after,
         confirmed: message.confirmed.into_iter().map(Into::into).collect(),
         unlogged: UnstoredMessageQueue::of(unlogged.into_iter()),
         ..SessionBacklog::default()

@@ -203,27 +203,31 @@ fn a_suspended_session_gets_no_message_ahead_of_its_backlog_rfc6120_s10_1() {
 
 #[test]
 fn a_confirmation_during_a_move_is_either_carried_or_stored() {
-    for (is_carrier_online, is_next_home_old) in [(true, false), (true, true), (false, false)] {
+    for (do_both_move, is_next_home_old) in [(false, false), (false, true), (true, false)] {
         let mut server = TestServer::new(&["romeo", "juliet"]);
         let account = bare("romeo@example.com");
+        server.login(JULIET);
+        for number in 0..70 {
+            server.send(JULIET, &chat("romeo@example.com", number));
+        }
         let moving = SessionId(server.connect(ORCHARD));
         server.send(ORCHARD, "<presence/>");
-        server.login(SQUARE);
-        server.login(JULIET);
+        let other = SessionId(server.connect(SQUARE));
+        server.send(SQUARE, "<presence/>");
+        server.send(JULIET, &chat("romeo@example.com", 70));
+        let row = server.owed("romeo@example.com")[70].id;
         server.input(&account, AccountInput::Suspend(moving));
-        server.send(JULIET, &chat("romeo@example.com", 0));
-        let row = server.owed("romeo@example.com")[0].id;
-        server.confirm(SQUARE, vec![row]);
-        if !is_carrier_online {
-            server.disconnect(SQUARE, Vec::new());
+        if do_both_move {
+            server.input(&account, AccountInput::Suspend(other));
         }
+        server.confirm(SQUARE, vec![row]);
         let home = &mut server.accounts.get_mut(&account).unwrap().account;
         let to_store = if is_next_home_old {
             home.take_confirmed_by_others()
         } else {
             home.take_uncarried_confirmations()
         };
-        assert_eq!(to_store == [row], is_next_home_old || !is_carrier_online);
+        assert_eq!(to_store == [row], is_next_home_old || do_both_move);
     }
 }
 
