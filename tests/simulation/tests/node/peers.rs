@@ -107,8 +107,8 @@ impl ClusterPeerRouting for InstrumentedPeerRouting {
         self.nodes.sessions(account)
     }
 
-    fn ignores_moving_backlogs(&self, node: NodeId) -> bool {
-        self.nodes.ignores_moving_backlogs(node)
+    fn ignores_move_confirmations(&self, node: NodeId) -> bool {
+        self.nodes.ignores_move_confirmations(node)
     }
 
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {

@@ -113,7 +113,7 @@ impl PeerReceiveState {
             progress.settled = told.settled.all();
             progress.run = self.run;
             progress.original_indexes = true;
-            progress.moving_backlogs = true;
+            progress.move_confirmations = true;
             progress.received = self.received.load(Ordering::Acquire);
         }
         Poll::Ready(Some(progress))

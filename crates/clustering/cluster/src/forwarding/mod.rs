@@ -199,10 +199,10 @@ impl PeerForwarder {
         self.existing_queue(by).map_or(0, |queue| queue.settled())
     }
 
-    /// Whether `node` has reported that it cannot read the backlogs of moving sessions.
-    pub(crate) fn ignores_moving_backlogs(&self, node: NodeId) -> bool {
+    /// Whether `node` is known to ignore the confirmations that a session carries for moving ones.
+    pub(crate) fn ignores_move_confirmations(&self, node: NodeId) -> bool {
         let queue = self.existing_queue(node);
-        queue.is_some_and(|it| it.ignores_moving_backlogs.load(Ordering::Acquire))
+        queue.is_some_and(|it| it.ignores_move_confirmations.load(Ordering::Acquire))
     }
 
     /// Removes and returns the queued messages that node `from` has reported it will not process.

@@ -232,8 +232,8 @@ impl ClusterPeerRouting for ClusterRouter {
         sessions
     }
 
-    fn ignores_moving_backlogs(&self, node: NodeId) -> bool {
-        self.forwarder.ignores_moving_backlogs(node)
+    fn ignores_move_confirmations(&self, node: NodeId) -> bool {
+        self.forwarder.ignores_move_confirmations(node)
     }
 
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {

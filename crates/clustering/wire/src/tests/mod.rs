@@ -493,7 +493,7 @@ fn added_fields(lines: &mut GoldenBytesChecker) {
         ..Bind::default()
     });
     lines.add(Progress {
-        moving_backlogs: true,
+        move_confirmations: true,
         ..Progress::default()
     });
 }

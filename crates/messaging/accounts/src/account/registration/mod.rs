@@ -53,7 +53,7 @@ impl Account {
         message.room_positions = self.saved_room_positions(id);
         message.room_confirmations = self.saved_room_confirmations(session);
         message.deferred_pushes = session::write_pushes(self.saved_pushes(session));
-        message.moving_backlogs = self.confirmed_during_moves().map(Into::into).collect();
+        message.move_confirmations = self.confirmed_during_moves().map(Into::into).collect();
         let state = message.to_record();
         Some((
             state.into(),
@@ -205,7 +205,7 @@ impl Account {
             |error| StoreError::Corrupt(format!("{}: {error}", AccountSessionRecord::NAME));
         self.pushes = self.pushes.max(message.pushes);
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
-        let confirmed = std::mem::take(&mut message.moving_backlogs);
+        let confirmed = std::mem::take(&mut message.move_confirmations);
         let of_account = std::mem::take(&mut message.of_account);
         self.restore_room_positions(id, std::mem::take(&mut message.room_positions));
         self.restore_room_confirmations(&message.room_confirmations);

@@ -92,7 +92,7 @@ pub(super) struct AccountSessionRecord {
     pub(super) is_ahead: bool,
     /// The messages in the backlogs of the account's moving sessions that were confirmed after the move began.
     #[prost(message, repeated, tag = "30")]
-    pub(super) moving_backlogs: Vec<MessageLogIdRecord>,
+    pub(super) move_confirmations: Vec<MessageLogIdRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -315,7 +315,7 @@ mod tests {
             detached_at: None,
             has_moved: false,
             is_ahead: false,
-            moving_backlogs: Vec::new(),
+            move_confirmations: Vec::new(),
             is_internal: false,
         }
     }

@@ -69,7 +69,7 @@ pub(super) fn write(
         detached_at: session.detached_at,
         has_moved: session.has_moved || (session.suspended && !session.detached),
         is_ahead: session.is_ahead,
-        moving_backlogs: Vec::new(),
+        move_confirmations: Vec::new(),
         is_internal: session.credential_version.is_none(),
     }
 }

@@ -239,7 +239,7 @@ impl AccountToNodeRouter<'_> {
         }
         slot.home.scheduler.is_leaving = true;
         let next = self.local.remote.as_ref().zip(there);
-        let had = if next.is_some_and(|(it, node)| it.nodes.ignores_moving_backlogs(node)) {
+        let had = if next.is_some_and(|(it, node)| it.nodes.ignores_move_confirmations(node)) {
             slot.home.account.take_confirmed_by_others()
         } else {
             slot.home.account.take_uncarried_confirmations()
