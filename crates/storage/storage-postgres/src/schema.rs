@@ -8,7 +8,7 @@ use crate::failure::Failure;
 ///
 /// A node refuses to start if `rookery.schema_versions` has a version that it does not know. So a migration after which
 /// older nodes still work records its version in `rookery.schema_revisions` instead.
-const MIGRATIONS: [&str; 13] = [
+const MIGRATIONS: [&str; 14] = [
     include_str!("../migrations/0001_writes.sql"),
     include_str!("../migrations/0002_message_logs.sql"),
     include_str!("../migrations/0003_message_reads.sql"),
@@ -22,6 +22,7 @@ const MIGRATIONS: [&str; 13] = [
     include_str!("../migrations/0011_small_writes.sql"),
     include_str!("../migrations/0012_bulk_imports.sql"),
     include_str!("../migrations/0013_fewer_statements.sql"),
+    include_str!("../migrations/0014_cheaper_appends.sql"),
 ];
 
 /// The schema version that this server needs.

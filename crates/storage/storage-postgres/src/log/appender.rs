@@ -58,6 +58,11 @@ impl Appender {
         &self,
         rows: Vec<NewMessageRow>,
     ) -> Result<Vec<AppendOutcome>, StoreError> {
+        if let [first, rest @ ..] = rows.as_slice()
+            && rest.iter().all(|row| row.account == first.account)
+        {
+            return unconstrained(self.submit(first.account.clone(), rows, Vec::new())).await;
+        }
         let mut parts: HashMap<BareJid, (Vec<usize>, Vec<NewMessageRow>)> = HashMap::new();
         for (position, row) in rows.into_iter().enumerate() {
             let (positions, rows) = parts.entry(row.account.clone()).or_default();

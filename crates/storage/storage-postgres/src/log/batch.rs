@@ -58,9 +58,7 @@ impl Batch {
         let (mut outcomes, mut locked) = (self.outcomes, Vec::new());
         let unknown = || StoreError::Corrupt("no such entry in the batch".to_owned());
         for refusal in refused {
-            let Some(number) = column::<Option<i64>>(refusal, 0)? else {
-                continue;
-            };
+            let number: i64 = column(refusal, 0)?;
             let (index, reason) = (
                 usize::try_from(number - 1).map_err(|_| unknown())?,
                 column::<&str>(refusal, 1)?,
@@ -131,10 +129,10 @@ fn statement(
             searchable.words(&row.account, &row.message.payload),
         );
     }
+    // This is planned faster than a join with `begin_write`.
     let sql =
-        "SELECT refused.* FROM rookery.begin_write($1) LEFT JOIN rookery.append_unless_locked(
-        $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8
-    ) AS refused ON true";
+        "SELECT * FROM rookery.append_unless_locked(CASE WHEN rookery.begin_write($1) THEN $3 END,
+        $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8)";
     let statement = Statement::write(sql)
         .with(
             epochs

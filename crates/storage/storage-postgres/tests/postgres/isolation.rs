@@ -5,7 +5,7 @@ use rookery_storage::message_log::{AppendOutcome, MessageLog, MessageStoragePurp
 use rookery_storage_postgres::PostgresStore;
 
 use crate::fixture::{
-    Fixture, START, archived, hold, message, romeo, until_fault, until_healthy, user,
+    Fixture, Process, START, archived, hold, message, romeo, until_fault, until_healthy, user,
 };
 
 async fn others_are_served(store: &PostgresStore, time: u64) {
@@ -54,6 +54,26 @@ async fn a_locked_log_waits_alone_and_keeps_its_order() {
         assert!(opened.iter().all(Result::is_ok));
         assert_eq!(fixture.tail(&romeo).await.unwrap().owed, 0);
     }
+}
+
+/// An append updates each log by its ctid, which a concurrent update changes between the snapshot and the lock.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn logs_that_others_keep_updating_count_every_message() {
+    let fixture = Fixture::new().await;
+    let updates = "DO $$ BEGIN FOR n IN 1..10000000 LOOP
+        SET LOCAL synchronous_commit = off;
+        UPDATE rookery.logs SET newest_foreign_key = n WHERE id = n % 200;
+        COMMIT;
+    END LOOP; END $$";
+    let mut psql = fixture.server.client("psql").unwrap();
+    let _updating = Process(psql.args(["-Xqc", updates]).spawn().unwrap());
+    for time in START..START + 30 {
+        let rows = (0..200).map(|it| message(&user(it), time));
+        fixture.append(rows.collect()).await.unwrap();
+    }
+    let counts = "SELECT sum(archived_rows), count(newest_foreign_key) > 0 FROM rookery.logs";
+    assert_eq!(fixture.sql(counts).trim(), "6000|t");
 }
 
 #[tokio::test(flavor = "multi_thread")]
