@@ -24,6 +24,8 @@ from stores import replicated_postgres
 
 #: A server takes only so many logins at once from one address.
 SOURCES = ",".join(f"127.0.0.{last}" for last in range(2, 82))
+#: A cluster's database is named after its folder.
+DATABASE = "nodes"
 
 
 class ClusterWithoutHttp(ClusterOnPostgres):
@@ -65,15 +67,18 @@ def empty_node(cluster: ClusterOnPostgres, how: str) -> float:
 
 def logins_under_load(cluster: ClusterOnPostgres, arguments: argparse.Namespace) -> float:
     """Times fresh logins beside the same messages. Each resumption begins with a login, so this is a drain's floor."""
-    users, readers = Group("fresh", arguments.sessions, 0), Group("reader", 1001, 0)
+    users, readers = Group("fresh", arguments.sessions, 0), Group("reader", arguments.sessions + 1, 0)
     cluster.import_accounts([users, readers])
     first, _, last = (f"127.0.0.1:{port}" for port in cluster.clients)
     load = ["--rate", str(arguments.rate), "--warm-up", "0", "--seconds", "600"]
-    with (
-        bench(cluster, readers, "travel", "--server", first, "--nodes", last, "--elsewhere", first, *load) as messages,
-        bench(cluster, users, "login", "--server", first, "--nodes", last) as clients,
-    ):
-        seconds = float(report_of(clients)["seconds"])
+    load += ["--server", first, "--nodes", last, "--elsewhere", first]
+    with bench(cluster, readers, "travel", *load) as messages:
+        # The readers' own logins must not count. The messages begin after them.
+        query = "SELECT 1 FROM rookery.logs WHERE localpart = 'reader1' AND archived_rows > 0"
+        while messages.poll() is None and not cluster.postgres.sql(DATABASE, query):
+            time.sleep(0.5)
+        with bench(cluster, users, "login", "--server", first, "--nodes", last) as clients:
+            seconds = float(report_of(clients)["seconds"])
         if messages.poll() is not None:
             raise SystemExit("the messages ended before the logins")
     return seconds
@@ -117,7 +122,7 @@ def main() -> None:
     with (
         replicated_postgres() as postgres,
         tempfile.TemporaryDirectory(prefix="drain-") as folder,
-        closing(ClusterWithoutHttp(Path(folder) / "nodes", postgres)) as cluster,
+        closing(ClusterWithoutHttp(Path(folder) / DATABASE, postgres)) as cluster,
     ):
         cluster.use(Path(os.environ.get("ROOKERY", BINARY)))
         cluster.start_seeded()

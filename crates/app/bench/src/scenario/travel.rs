@@ -30,8 +30,8 @@ struct ResumingClient {
     index: u32,
     session: BenchSession,
     ledger: SequenceTracker,
-    resumed: LatencyHistogram,
-    count: u64,
+    /// How long each resumption took. A histogram for each client would cost a tenth of the generator's CPU time.
+    resumed: Vec<Duration>,
 }
 
 /// How many of the benchmark sender's messages the server has acknowledged or bounced.
@@ -63,8 +63,7 @@ pub(super) async fn run(
             index,
             session,
             ledger: SequenceTracker::default(),
-            resumed: LatencyHistogram::new(),
-            count: 0,
+            resumed: Vec::new(),
         };
         travellers.spawn(traveller.run());
     }
@@ -74,8 +73,10 @@ pub(super) async fn run(
         (LatencyHistogram::new(), 0, DeliveryCounts::default());
     while let Some(traveller) = travellers.join_next().await {
         let traveller = traveller?;
-        resumed.add(&traveller.resumed);
-        count += traveller.count;
+        for away in &traveller.resumed {
+            resumed.record(*away);
+            count += 1;
+        }
         balance.add(
             traveller
                 .ledger
@@ -226,8 +227,7 @@ impl ResumingClient {
             match resumed.await {
                 Ok(session) => {
                     self.session = session;
-                    self.resumed.record(lost.elapsed());
-                    self.count += 1;
+                    self.resumed.push(lost.elapsed());
                     self.harness.progress.count(1);
                     self.send_initial_presence().await;
                     return true;
