@@ -67,7 +67,7 @@ impl SessionActor {
         }
         if let Some(request) = request {
             self.reply(&request);
+            self.set_timer(ctx);
         }
-        self.set_timer(ctx);
     }
 }

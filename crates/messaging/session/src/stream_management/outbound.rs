@@ -16,15 +16,6 @@ use super::inbound::wire_count;
 /// read all that is queued for it within the timeout.
 const PROGRESS_BYTES: usize = 32 * 1024;
 
-/// A message that is sent this many milliseconds after it was numbered for storage shows that the server is busy.
-const BUSY_LAG_MILLIS: u64 = 10;
-
-/// The average interval between a busy server's `<r/>` for stored messages. An `<a/>` costs about as much as a delivery.
-const REQUEST_SPACING: Duration = Duration::from_millis(200);
-
-/// How many `<r/>` may follow the first without that spacing.
-const REQUEST_BURST: u32 = 10;
-
 /// Limits on the queue of unacknowledged stanzas, and thresholds for requesting an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamManagementLimits {
@@ -77,10 +68,6 @@ struct SentAckRequest {
     sent: u64,
     /// Whether the client has replied with `<a/>`.
     answered: bool,
-    /// A leaky bucket: when the recent requests would end, if each took `REQUEST_SPACING`.
-    busy_until: Instant,
-    /// Whether the next request waits for that bucket.
-    is_next_delayed: bool,
 }
 
 /// The action to take when stream management's timer fires.
@@ -209,42 +196,23 @@ impl UnacknowledgedQueue {
     }
 
     /// Whether to send `<r/>` after a batch of stanzas. True if no `<r/>` is unanswered, and the queue is long, large
-    /// or holds a stored message. For a stored message alone, a busy server may ask later, by the timer.
+    /// or holds a stored message.
     ///
     /// Sending `<r/>` along with stanzas avoids waking a sleeping client a second time (XEP-0198 §8.2).
     pub fn try_request_ack(&mut self, now: Instant, limits: &StreamManagementLimits) -> bool {
-        let is_urgent =
-            self.is_large(limits) || self.queue.len() >= limits.request_ack_after_stanzas;
-        if self.ack_requested_at().is_some() || !(is_urgent || self.awaited > 0) {
+        let open = self.last_ack_request.is_some_and(|asked| !asked.answered);
+        let reason =
+            self.is_ack_needed(limits) || self.queue.len() >= limits.request_ack_after_stanzas;
+        if open || !reason {
             return false;
         }
-        if !is_urgent
-            && let Some(asked) = &mut self.last_ack_request
-            && asked.busy_until > now + REQUEST_SPACING * REQUEST_BURST
-        {
-            asked.is_next_delayed = true;
-            return false;
-        }
-        // A backlog does not use up the burst, so its last page is confirmed without delay.
-        self.record_request(now, !is_urgent && self.is_server_busy());
-        true
-    }
-
-    fn is_server_busy(&self) -> bool {
-        let lag = self.queue.iter().rev().find_map(UnacknowledgedStanza::lag);
-        lag >= Some(BUSY_LAG_MILLIS)
-    }
-
-    fn record_request(&mut self, now: Instant, is_paced: bool) {
-        let busy_until = self.last_ack_request.map_or(now, |asked| asked.busy_until);
         self.bytes_since_request = 0;
         self.last_ack_request = Some(SentAckRequest {
             at: now,
             sent: self.total(),
             answered: false,
-            busy_until: busy_until.max(now) + REQUEST_SPACING * u32::from(is_paced),
-            is_next_delayed: false,
         });
+        true
     }
 
     /// Counts stanzas as written, up to the place where an `<r/>` must let the client show its progress. Returns that
@@ -264,11 +232,7 @@ impl UnacknowledgedQueue {
     /// Whether the server needs an `<a/>` from the client, either to mark a stored message as
     /// delivered or because the queue is filling up.
     fn is_ack_needed(&self, limits: &StreamManagementLimits) -> bool {
-        self.awaited > 0 || self.is_large(limits)
-    }
-
-    fn is_large(&self, limits: &StreamManagementLimits) -> bool {
-        self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
+        self.awaited > 0 || self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
     }
 
     /// Whether to send another `<r/>` right after the client's `<a/>`. True if the client acknowledged all stanzas up
@@ -291,13 +255,10 @@ impl UnacknowledgedQueue {
         let asked = self.last_ack_request?;
         if !asked.answered {
             Some(asked.at + limits.ack_timeout)
-        } else if !self.is_ack_needed(limits) {
-            None
-        } else if asked.is_next_delayed {
-            // Later than the bucket allows, so that the request usually shares a write with stanzas.
-            Some(asked.at + REQUEST_SPACING * 3 / 2)
-        } else {
+        } else if self.is_ack_needed(limits) {
             Some(asked.at + limits.ack_request_interval)
+        } else {
+            None
         }
     }
 
@@ -305,8 +266,7 @@ impl UnacknowledgedQueue {
     pub fn due(&mut self, now: Instant, limits: &StreamManagementLimits) -> AckTimerAction {
         if self.deadline(limits).is_none_or(|deadline| now < deadline) {
             AckTimerAction::Nothing
-        } else if self.ack_requested_at().is_none() {
-            self.record_request(now, self.is_server_busy());
+        } else if self.try_request_ack(now, limits) {
             AckTimerAction::RequestAck
         } else {
             AckTimerAction::TimedOut
@@ -393,14 +353,6 @@ impl UnacknowledgedStanza {
     /// Whether the stanza is a stored message, whose delivery must be confirmed to the store.
     fn is_awaited(&self) -> bool {
         self.delivery.recovery.row().is_some()
-    }
-
-    /// The milliseconds from the time in a stored message's id until it was sent.
-    fn lag(&self) -> Option<u64> {
-        Some(
-            self.sent
-                .saturating_sub(self.delivery.recovery.row()?.time()),
-        )
     }
 }
 

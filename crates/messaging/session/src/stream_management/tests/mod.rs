@@ -250,54 +250,6 @@ fn server_requests_an_ack_after_32_unlogged_stanzas() {
     assert_eq!(management.flushed(now), Some(SmServerElement::AckRequest));
 }
 
-/// Sends 100 stored messages at intervals of `interval` ms, each `lag` ms after it was stored, to a client that answers
-/// every request at once. Returns the number of requests, and the longest wait of a message for one, in ms.
-fn requests_for_traffic(interval: u64, lag: u64) -> (u32, u64) {
-    let (mut management, start) = (enabled(), Instant::now());
-    let (mut sent, mut requests, mut longest, mut oldest) = (0, 0, 0, None);
-    for time in 0..100 * interval + 1000 {
-        let now = start + Duration::from_millis(time);
-        let is_asked = if time % interval == 0 && sent < 100 {
-            management.sent(
-                &delivery(time, Some(StoredMessageId::order_at(time))),
-                time + lag,
-            );
-            sent += 1;
-            oldest.get_or_insert(time);
-            management.flushed(now).is_some()
-        } else {
-            let action = management.due(now);
-            assert_ne!(action, AckTimerAction::TimedOut);
-            action == AckTimerAction::RequestAck
-        };
-        if is_asked {
-            management.on_ack(sent, now);
-            requests += 1;
-            longest = longest.max(time - oldest.take().unwrap());
-        }
-    }
-    assert_eq!((oldest, management.deadline()), (None, None));
-    (requests, longest)
-}
-
-#[test]
-fn requests_are_prompt_unless_both_server_and_client_are_busy() {
-    assert_eq!(requests_for_traffic(1, 9), (100, 0));
-    assert_eq!(requests_for_traffic(200, 5000), (100, 0));
-}
-
-#[test]
-fn a_busy_server_asks_five_times_a_second_and_within_300_ms() {
-    for interval in [1, 7, 20, 70, 130] {
-        let (requests, longest) = requests_for_traffic(interval, 10);
-        assert!(
-            u64::from(requests) <= 14 + interval / 2,
-            "{requests} at {interval}"
-        );
-        assert!(longest <= 300, "{longest} at {interval}");
-    }
-}
-
 #[test]
 fn a_partial_ack_is_followed_by_a_delayed_ack_request() {
     let now = Instant::now();
