@@ -61,19 +61,29 @@ async fn a_locked_log_waits_alone_and_keeps_its_order() {
 #[ignore = "cluster tier"]
 async fn logs_that_others_keep_updating_count_every_message() {
     let fixture = Fixture::new().await;
-    let updates = "DO $$ BEGIN FOR n IN 1..10000000 LOOP
+    let append = async |round| {
+        let rows = (0..200).map(|it| message(&user(it), START + round));
+        fixture.append(rows.collect()).await.unwrap();
+    };
+    append(0).await;
+    let updates = "DO $$ BEGIN FOR n IN 1..100000000 LOOP
         SET LOCAL synchronous_commit = off;
         UPDATE rookery.logs SET newest_foreign_key = n WHERE id = n % 200;
         COMMIT;
     END LOOP; END $$";
     let mut psql = fixture.server.client("psql").unwrap();
-    let _updating = Process(psql.args(["-Xqc", updates]).spawn().unwrap());
-    for time in START..START + 30 {
-        let rows = (0..200).map(|it| message(&user(it), time));
-        fixture.append(rows.collect()).await.unwrap();
+    let mut updating = Process(psql.args(["-Xqc", updates]).spawn().unwrap());
+    // On a busy machine, all appends could end before psql has connected.
+    let has_begun = "SELECT count(newest_foreign_key) > 0 FROM rookery.logs";
+    while fixture.sql(has_begun).trim() != "t" {
+        assert_eq!(updating.0.try_wait().unwrap(), None);
     }
-    let counts = "SELECT sum(archived_rows), count(newest_foreign_key) > 0 FROM rookery.logs";
-    assert_eq!(fixture.sql(counts).trim(), "6000|t");
+    for round in 1..=30 {
+        append(round).await;
+    }
+    assert_eq!(updating.0.try_wait().unwrap(), None);
+    let count = fixture.sql("SELECT sum(archived_rows) FROM rookery.logs");
+    assert_eq!(count.trim(), "6200");
 }
 
 #[tokio::test(flavor = "multi_thread")]
