@@ -63,6 +63,7 @@ macro_rules! message_log_suite {
             merged_pages_cover_several_archives_in_order
             a_page_of_large_messages_has_fewer_rows
             an_unknown_page_cursor_is_rejected
+            any_archived_message_is_a_cursor
             a_row_id_with_the_wrong_salt_is_not_found
             rows_are_found_by_correspondent
             rows_are_found_by_time

@@ -152,6 +152,51 @@ pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result
     Ok(())
 }
 
+/// A cursor only marks a position. Its message may be of any size and need not match the filter, and its neighbours may
+/// have the next sort keys.
+pub async fn any_archived_message_is_a_cursor(log: &impl MessageLog) -> Result<(), StoreError> {
+    let mut all = Vec::new();
+    for mark in 0..5 {
+        let mut message = message(mark);
+        message.received = START;
+        if mark == 2 {
+            message = with_correspondent(message, "nurse@capulet.example");
+            message.payload = vec![b'x'; PAGE_BYTES].into();
+        }
+        all.push(add(log, message).await?);
+    }
+    let [first, second, cursor, fourth, fifth] = all[..] else {
+        return Err(StoreError::Corrupt("not five".to_owned()));
+    };
+    let unknown = [0, cursor.order(), u64::MAX >> 1, u64::MAX]
+        .map(|order| StoredMessageId::from_halves(order, !cursor.salt()));
+    for with in [None, Some(jid("juliet@capulet.example"))] {
+        for (end, beyond) in [
+            (ArchivePageDirection::Oldest, [fourth, fifth]),
+            (ArchivePageDirection::Newest, [second, first]),
+        ] {
+            let from = |id, limit| ArchivePageQuery {
+                filter: by(with.clone(), None, None),
+                after: (end == ArchivePageDirection::Oldest).then_some(id),
+                before: (end == ArchivePageDirection::Newest).then_some(id),
+                end,
+                limit,
+            };
+            for limit in [0, 1, 2, 3, usize::MAX] {
+                let mut expected: Vec<_> = beyond.into_iter().take(limit).collect();
+                expected.sort();
+                let found = page(log, from(cursor, limit)).await?;
+                assert_eq!((ids(&found.rows), found.complete), (expected, limit >= 2));
+            }
+            for id in unknown {
+                let found = log.page(&romeo(), from(id, 2)).await?;
+                assert_eq!(found, ArchivePageResult::NoSuchRow(id));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// A message is not found by an id that has the right timestamp but the wrong random half (salt),
 /// so ids cannot be guessed.
 pub async fn a_row_id_with_the_wrong_salt_is_not_found(

@@ -33,19 +33,30 @@ pub trait MessageLogPagingExt: MessageLog {
             end,
             limit,
         } = query;
-        let cursors: Vec<StoredMessageId> = after.into_iter().chain(before).collect();
+        // The scan includes the cursor that it starts from, which saves the read that checks it.
+        let (start, stop, after, before) = match end {
+            ArchivePageDirection::Oldest => (after, before, after.and_then(just_below), before),
+            ArchivePageDirection::Newest => (before, after, after, before.and_then(just_above)),
+        };
         let scan = MessageLogScan::Archive {
             filter,
             after,
             before,
             end,
         };
-        let missing = first_missing(self, account, cursors);
-        let (missing, page) = try_join(missing, scan_page(self, account, scan, limit)).await?;
+        let missing = first_missing(self, account, Vec::from_iter(stop));
+        let page = scan_page(self, account, scan, limit, start);
+        let (mut missing, page) = try_join(missing, page).await?;
+        let (mut rows, complete) = (page.rows, page.is_last);
+        if rows.first().is_some_and(|row| Some(row.id) == start) {
+            rows.remove(0);
+        } else if missing.is_none() {
+            // A cursor need not match the filter.
+            missing = first_missing(self, account, Vec::from_iter(start)).await?;
+        }
         if let Some(cursor) = missing {
             return Ok(ArchivePageResult::NoSuchRow(cursor));
         }
-        let (mut rows, complete) = (page.rows, page.is_last);
         if end == ArchivePageDirection::Newest {
             rows.reverse();
         }
@@ -116,7 +127,7 @@ pub trait MessageLogPagingExt: MessageLog {
         after: Option<StoredMessageId>,
         limit: usize,
     ) -> Result<Vec<MessageRow>, StoreError> {
-        let page = scan_page(self, account, MessageLogScan::Owed { after }, limit);
+        let page = scan_page(self, account, MessageLogScan::Owed { after }, limit, None);
         Ok(page.await?.rows)
     }
 
@@ -136,6 +147,7 @@ pub trait MessageLogPagingExt: MessageLog {
                 account,
                 MessageLogScan::Owed { after },
                 limit - headers.len(),
+                None,
             );
             let MessageLogScanResult { rows, is_last } = page.await?;
             let is_last = is_last || rows.is_empty();
@@ -188,28 +200,40 @@ pub trait MessageLogPagingExt: MessageLog {
 
 impl<L: MessageLog + ?Sized> MessageLogPagingExt for L {}
 
-/// Repeats a scan of the message log until a page is full or no message is left.
+/// The highest id with a lower sort key.
+fn just_below(id: StoredMessageId) -> Option<StoredMessageId> {
+    let order = id.order().checked_sub(1)?;
+    Some(StoredMessageId::from_halves(order, u64::MAX))
+}
+
+/// The lowest id with a higher sort key.
+fn just_above(id: StoredMessageId) -> Option<StoredMessageId> {
+    Some(StoredMessageId::from_halves(id.order().checked_add(1)?, 0))
+}
+
+/// Repeats a scan of the message log until a page is full or no message is left. If the first message is `cursor`, it
+/// counts towards neither limit.
 async fn scan_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
     mut scan: MessageLogScan,
-    limit: usize,
+    mut limit: usize,
+    mut cursor: Option<StoredMessageId>,
 ) -> Result<MessageLogScanResult, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     let is_last = 'page: loop {
-        let batch = log.scan(
-            account,
-            scan.clone(),
-            limit - rows.len(),
-            PAGE_BYTES - bytes,
-        );
+        let wanted = (limit - rows.len()).saturating_add(cursor.is_some().into());
+        let batch = log.scan(account, scan.clone(), wanted, PAGE_BYTES - bytes);
         let batch = batch.await?;
         let last = batch.rows.last().map(|row| row.id);
         for row in batch.rows {
-            if rows.len() == limit || bytes >= PAGE_BYTES {
+            if cursor.take() == Some(row.id) {
+                limit = limit.saturating_add(1);
+            } else if rows.len() == limit || bytes >= PAGE_BYTES {
                 break 'page false;
+            } else {
+                bytes += row.payload.len();
             }
-            bytes += row.payload.len();
             rows.push(row);
         }
         if batch.is_last || last.is_none() || rows.len() == limit || bytes >= PAGE_BYTES {
