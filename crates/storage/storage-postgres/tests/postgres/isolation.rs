@@ -68,7 +68,7 @@ async fn logs_that_others_keep_updating_count_every_message() {
     append(0).await;
     let updates = "DO $$ BEGIN FOR n IN 1..100000000 LOOP
         SET LOCAL synchronous_commit = off;
-        UPDATE rookery.logs SET newest_foreign_key = n WHERE id = n % 200;
+        UPDATE rookery.logs SET newest_foreign_key = n WHERE host = 'montague.example' AND localpart = 'user' || n % 200;
         COMMIT;
     END LOOP; END $$";
     let mut psql = fixture.server.client("psql").unwrap();
