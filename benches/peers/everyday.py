@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -63,7 +64,9 @@ class Benchmark:
     def running(self, name: str, rows: list[str]) -> Iterator[Server]:
         """Starts a server on an empty store, with the accounts that the rows need."""
         with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="everyday-"))) / "everyday"
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="everyday-")))
+            # The folder's name is also the database's.
+            folder /= f"bench_{name.replace('-', '_')}"
             server: Server
             if self.postgres and is_cluster(name):
                 server = (EjabberdCluster if name == "ejabberd" else ClusterOnPostgres)(folder, self.postgres)
@@ -84,14 +87,17 @@ class Benchmark:
             print(f"{name}: {server.version()}, ready after {time.monotonic() - begun:.0f} s", flush=True)
             yield server
 
-    def measure(self, name: str, rows: list[str]) -> None:
+    def measure(self, names: list[str], rows: list[str]) -> None:
+        """Starts those of the servers that have one of the rows. They take turns after each repeat."""
         try:
-            with self.running(name, rows) as server:
-                for row in rows:
-                    for repeat in range(self.options.repeats):
+            with ExitStack() as stack:
+                own_rows = {name: [row for row in rows if row in ROWS_BY_SERVER[name]] for name in names}
+                servers = [stack.enter_context(self.running(name, own)) for name, own in own_rows.items() if own]
+                for row, repeat, server in product(rows, range(self.options.repeats), servers):
+                    if row in own_rows[server.name]:
                         self.measure_once(server, row, repeat)
         except (CannotStart, subprocess.SubprocessError) as error:
-            self.notes.append(f"! {name} could not be measured: {error}")
+            self.notes.append(f"! {', '.join(names)} could not be measured: {error}")
 
     def measure_once(self, server: Server, row: str, repeat: int) -> None:
         begun, stolen = time.monotonic(), stolen_seconds()
@@ -106,7 +112,7 @@ class Benchmark:
         for figure, value in figures.items():
             self.results[row].setdefault(figure, {}).setdefault(server.name, []).append(value)
         text = "; ".join(f"{figure} {show(value)}" for figure, value in figures.items())
-        print(f"  {row} ({time.monotonic() - begun:.0f} s): {text}", flush=True)
+        print(f"  {server.name}, {row} ({time.monotonic() - begun:.0f} s): {text}", flush=True)
 
     def wait_for_writes(self) -> float:
         """Returns the time at which the database fell idle. Logouts are stored after the clients have left."""
@@ -228,6 +234,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--servers", nargs="+", choices=list(ROWS_BY_SERVER))
     parser.add_argument("--repeats", type=positive, default=3, help="runs of each row on each server")
     parser.add_argument("--rounds", type=positive, default=1, help="how often the servers take turns")
+    parser.add_argument("--interleave", action="store_true", help="keep all servers up; take turns after each run")
     parser.add_argument("--seconds", type=positive, default=10, help="length of each measurement of phones")
     parser.add_argument("--warm-up", type=positive, default=2, help="seconds of load before it")
     parser.add_argument("--settle", type=positive, default=10, help="seconds after it until a stanza counts as lost")
@@ -257,14 +264,13 @@ def main() -> int:
     with ExitStack() as stack:
         postgres = stack.enter_context(replicated_postgres()) if any(map(is_cluster, options.servers)) else None
         benchmark = Benchmark(options, postgres)
+        groups = [options.servers] if options.interleave else [[name] for name in options.servers]
         try:
-            for name in options.servers * options.rounds:
-                rows = [row for row in ROWS_BY_SERVER[name] if row in options.rows]
+            for names in groups * options.rounds:
                 # The delayed row has a cluster of its own, so that the others do not pay for the proxy.
-                if direct := [row for row in rows if row != "delayed"]:
-                    benchmark.measure(name, direct)
-                if "delayed" in rows:
-                    benchmark.measure(name, ["delayed"])
+                benchmark.measure(names, [row for row in ROWS if row in options.rows and row != "delayed"])
+                if "delayed" in options.rows:
+                    benchmark.measure(names, ["delayed"])
         except KeyboardInterrupt:
             benchmark.notes.append("! interrupted: some runs are missing")
     print(f"\n{table(benchmark.results, options)}\n")
