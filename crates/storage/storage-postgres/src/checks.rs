@@ -14,7 +14,7 @@ pub(crate) const SERVER_STATE: &str = "
         current_setting('fsync')::boolean,
         current_setting('synchronous_commit'),
         current_setting('synchronous_standby_names') <> '',
-        EXISTS (SELECT FROM pg_stat_replication WHERE coalesce(sync_state, 'sync') IN ('sync', 'quorum')),
+        EXISTS (SELECT FROM pg_stat_get_wal_senders() WHERE coalesce(sync_state, 'sync') IN ('sync', 'quorum')),
         current_setting('default_transaction_isolation') = 'read committed',
         current_setting('synchronous_standby_names') LIKE '%*%' AND NOT pg_has_role('pg_read_all_stats', 'USAGE')";
 

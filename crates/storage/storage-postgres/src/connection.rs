@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{PostgresConfig, PostgresConfigError, PostgresDurability};
 use crate::failure::Failure;
+use crate::prepared::{PreparedStatements, STARTUP_NAME};
 use crate::receipts::{Receipts, RequiredReceipts};
 use crate::statement::{Argument, Statement, StatementKind};
 use crate::url::{ConnectionUrl, host_name};
@@ -35,6 +36,9 @@ const BEGIN_READ: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
     SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
+/// Returns a row once a standby has the last commit.
+const AWAIT_STANDBY: &str = "SELECT WHERE rookery.has_only_standbys() OR rookery.await_standby()";
+
 /// Opens connections. The tasks that drive them run in `scope`.
 #[derive(Debug)]
 pub(crate) struct Connector {
@@ -45,6 +49,7 @@ pub(crate) struct Connector {
 }
 
 /// One host of the URL, with its password and TLS files as they were when they were read.
+#[derive(Clone)]
 pub(crate) struct ConnectTarget {
     settings: tokio_postgres::Config,
     tls: Option<MakeRustlsConnect>,
@@ -54,6 +59,7 @@ pub(crate) struct ConnectTarget {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
+    prepared: PreparedStatements,
     needs_standby: bool,
     receipts: Arc<Receipts>,
     /// Set when the server warns that it has stopped waiting for the standby.
@@ -95,6 +101,23 @@ impl Connector {
         connected.map_err(Failure::with_remedy)
     }
 
+    /// Like [`Self::connect`], but the connection prepares frequent statements unless it leads to a pooler.
+    pub(crate) async fn connect_preparing(
+        &self,
+        target: &ConnectTarget,
+        closed: &CancellationToken,
+    ) -> Result<Connection, Failure> {
+        let mut renamed = target.clone();
+        renamed.settings.application_name(STARTUP_NAME);
+        let connection = self.connect(&renamed, closed).await?;
+        let name = target.settings.get_application_name().unwrap_or_default();
+        let enabled = connection
+            .prepared
+            .enable_if_direct(&connection.client, name);
+        enabled.await?;
+        Ok(connection)
+    }
+
     /// Starts the task that does a connection's I/O and reads the server's warnings.
     fn drive<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         &self,
@@ -122,6 +145,7 @@ impl Connector {
         started.map_err(|error| Failure::Temporary(error.to_string()))?;
         Ok(Connection {
             client,
+            prepared: PreparedStatements::default(),
             needs_standby: self.config.durability == PostgresDurability::Failover,
             receipts: Arc::clone(&self.receipts),
             is_unreplicated,
@@ -185,10 +209,10 @@ impl Connection {
             );
             sql = guarded;
         }
-        let query = self.client.query_typed(sql, &arguments);
         if statement.kind != StatementKind::Read {
-            return Ok(query.await?);
+            return self.query(sql, &arguments, statement.is_frequent).await;
         }
+        let query = self.client.query_typed(sql, &arguments);
         // The three requests are sent together. After an error, the commit rolls back.
         let (begin, commit) = (
             self.client.batch_execute(BEGIN_READ),
@@ -210,12 +234,12 @@ impl Connection {
             vec![(&ticket, Type::INT8_ARRAY), (&is_retry, Type::BOOL)];
         arguments.extend(statement.arguments());
         // Both requests are sent together. The server runs the second after the first has committed.
-        let write = self.client.query_typed(statement.sql, &arguments);
+        let write = self.query(statement.sql, &arguments, statement.is_frequent);
         let check = OptionFuture::from(self.needs_standby.then(|| self.await_standby()));
         let (rows, replicated) = join(write, check).await;
         let is_unreplicated = self.is_unreplicated.swap(false, Ordering::SeqCst);
         let result = match (rows, replicated.unwrap_or(Ok(true))) {
-            (Err(error), _) => Err(error.into()),
+            (Err(failure), _) => Err(failure),
             (_, Err(failure)) => Err(Failure::ConnectionLost(failure.to_string())),
             (Ok(rows), Ok(true)) if !is_unreplicated => Ok(rows),
             _ => Err(Failure::Unreplicated),
@@ -228,14 +252,31 @@ impl Connection {
         result
     }
 
+    async fn query(
+        &self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+        is_frequent: bool,
+    ) -> Result<Vec<Row>, Failure> {
+        if is_frequent {
+            self.prepared.query(&self.client, sql, arguments).await
+        } else {
+            Ok(self.client.query_typed(sql, arguments).await?)
+        }
+    }
+
     /// Whether a standby has the last commit, although PostgreSQL may have ended its wait for another reason.
     async fn await_standby(&self) -> Result<bool, Failure> {
+        if self.prepared.is_enabled() {
+            let rows = self
+                .prepared
+                .query(&self.client, AWAIT_STANDBY, &[])
+                .await?;
+            return Ok(!rows.is_empty());
+        }
         // A simple query is one message. A pooler could give the server connection away in the middle of a
         // request that has several.
-        let messages = self
-            .client
-            .simple_query("SELECT WHERE rookery.has_only_standbys() OR rookery.await_standby()")
-            .await?;
+        let messages = self.client.simple_query(AWAIT_STANDBY).await?;
         Ok(messages
             .iter()
             .any(|it| matches!(it, SimpleQueryMessage::Row(_))))

@@ -24,6 +24,7 @@ mod metrics;
 mod monitor;
 mod opening;
 mod pool;
+mod prepared;
 mod receipts;
 mod records;
 mod rosters;

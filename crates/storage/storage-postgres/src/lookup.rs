@@ -29,7 +29,8 @@ impl BatchRequest for LookupRequest {
     }
 
     fn statement(batch: &[&Self]) -> Statement {
-        let statement = Statement::lookup("SELECT * FROM rookery.look_up_entities($1, $2, $3, $4)");
+        let statement =
+            Statement::lookup("SELECT * FROM rookery.look_up_entities($1, $2, $3, $4)").frequent();
         with_entities(statement, batch)
             .with_each(batch, |it| it.kind.map(str::to_owned))
             .with_each(batch, |it| it.name.clone())

@@ -33,7 +33,7 @@ impl BatchRequest for OpenRequest {
             Statement::lookup("SELECT * FROM rookery.open_entities($1, $2, $3, $4, $5)")
         };
         let kinds = batch.iter().flat_map(|it| &it.kinds);
-        with_entities(statement, batch)
+        with_entities(statement.frequent(), batch)
             .with_each(batch, |it| it.epoch.map(u64::cast_signed))
             .with(offsets(batch.iter().map(|it| it.kinds.len())))
             .with(kinds.map(ToString::to_string).collect::<Vec<_>>())

@@ -114,7 +114,7 @@ impl PostgresStore {
         entity: &BareJid,
         kinds: &[&'static str],
     ) -> Result<Option<Row>, StoreError> {
-        let read = Statement::lookup("SELECT * FROM rookery.read_entity($1, $2, $3)");
+        let read = Statement::lookup("SELECT * FROM rookery.read_entity($1, $2, $3)").frequent();
         let read = read
             .with_address(entity)
             .with_each(kinds, ToString::to_string);
@@ -177,7 +177,7 @@ impl BatchRequest for UpdateRequest {
         let statement = Statement::write(
             "SELECT rookery.update_many_records($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)
             FROM rookery.begin_write($1)",
-        );
+        ).frequent();
         let statement = with_entities(statement, batch)
             .with_each(batch, |it| it.epoch)
             .with_each(batch, |it| it.quota)

@@ -1,6 +1,7 @@
 //! An SQL statement with typed parameters, and checked access to the columns of its result.
 //!
-//! Statements are sent unnamed, in one round trip, which PgBouncer supports in transaction mode.
+//! Each statement takes one round trip. It is sent unnamed, which PgBouncer supports in transaction mode, unless it is
+//! [frequent](Statement::frequent).
 
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
@@ -11,6 +12,7 @@ use tokio_postgres::types::{FromSql, ToSql, Type};
 pub(crate) struct Statement {
     pub(crate) sql: &'static str,
     pub(crate) kind: StatementKind,
+    pub(crate) is_frequent: bool,
     parameters: Vec<(Box<dyn ToSql + Send + Sync>, Type)>,
 }
 
@@ -67,6 +69,7 @@ impl Statement {
         Self {
             sql,
             kind,
+            is_frequent: false,
             parameters: Vec::new(),
         }
     }
@@ -99,6 +102,13 @@ impl Statement {
     /// A [`Self::write`] that may turn off its own wait for the standby.
     pub(crate) fn local_write(sql: &'static str) -> Self {
         Self::new(sql, StatementKind::LocalWrite)
+    }
+
+    /// Lets a direct connection prepare the statement. It must only call functions: the server keeps its plan, even if
+    /// that was made while a table was empty.
+    pub(crate) fn frequent(mut self) -> Self {
+        self.is_frequent = true;
+        self
     }
 
     pub(crate) fn is_write(&self) -> bool {

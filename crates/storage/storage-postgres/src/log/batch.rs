@@ -134,6 +134,7 @@ fn statement(
         "SELECT * FROM rookery.append_unless_locked(CASE WHEN rookery.begin_write($1) THEN $3 END,
         $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8)";
     let statement = Statement::write(sql)
+        .frequent()
         .with(
             epochs
                 .keys()

@@ -122,6 +122,7 @@ impl MessageWrite {
         let sql = "SELECT WHERE rookery.append_one(
             $1, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)";
         let statement = Statement::write(sql)
+            .frequent()
             .with_address(&row.account)
             .with(row.epoch.cast_signed())
             .with(key)

@@ -29,13 +29,14 @@ pub(super) fn statement(
     let (rows, bytes) = (bound(limits.rows), bound(limits.bytes));
     match scan {
         MessageLogScan::Owed { after } => {
-            let read = Statement::lookup("SELECT * FROM rookery.read_undelivered($1, $2, $3, $4, $5)");
+            let read = Statement::lookup("SELECT * FROM rookery.read_undelivered($1, $2, $3, $4, $5)").frequent();
             read.with_address(account).with(key_after(after)).with(rows).with(bytes)
         }
         MessageLogScan::Archive { filter, after, before, end } => {
             let read = Statement::lookup(
                 "SELECT * FROM rookery.read_archive($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)",
             )
+            .frequent()
             .with_address(account)
             .with(key_after(after))
             .with(before.map(|id| bound(id.order()) - 1))

@@ -2,16 +2,16 @@
 
 use std::fs;
 use std::num::NonZeroUsize;
-use std::process::Stdio;
 
 use futures_util::future::join_all;
 use rookery_storage::message_log::{AppendOutcome, MessageLog};
 use rookery_storage::{ClusterBootstrapStore, StoreError};
 use rookery_storage_postgres::{PostgresConfig, PostgresTlsConfig};
-use rookery_testkit::{Postgres, TestCertificateAuthority, free_address};
+use rookery_testkit::{Postgres, TestCertificateAuthority};
 
 use crate::fixture::{
-    Fixture, Process, START, archived, config, impatient, message, open, romeo, until_healthy, user,
+    Fixture, START, archived, config, impatient, message, open, pgbouncer, romeo, until_healthy,
+    user,
 };
 
 #[tokio::test]
@@ -194,26 +194,13 @@ async fn tls_verifies_the_authority_and_the_name_and_never_falls_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn everything_works_through_pgbouncer_in_transaction_mode() {
-    let (server, port) = (Postgres::start().unwrap(), free_address().unwrap().port());
+    let server = Postgres::start().unwrap();
     server
         .sql("ALTER ROLE rookery SET synchronous_commit = off")
         .unwrap();
-    let (settings, users) = (
-        server.directory().join("pgbouncer.ini"),
-        server.directory().join("users"),
-    );
-    fs::write(&users, "\"rookery\" \"\"\n").unwrap();
-    let text = format!(
-        "[databases]\nrookery = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-         unix_socket_dir =\nauth_type = trust\nauth_file = {}\npool_mode = transaction\ndefault_pool_size = 2\n",
-        server.address.port(),
-        users.display()
-    );
-    fs::write(&settings, text).unwrap();
-    let mut command = Postgres::command(rookery_testkit::program("pgbouncer").unwrap()).unwrap();
-    let _pooler = Process(command.arg(settings).stderr(Stdio::null()).spawn().unwrap());
+    let (_pooler, url) = pgbouncer(&server, "");
     let config = PostgresConfig {
-        url: format!("postgresql://rookery@127.0.0.1:{port}/rookery"),
+        url,
         ..PostgresConfig::default()
     };
     let _standby = server.add_synchronous_standby().unwrap();

@@ -1,5 +1,6 @@
 //! A store with its own server, and helpers that build messages.
 
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::num::NonZeroU32;
 use std::ops::Deref;
@@ -14,7 +15,7 @@ use rookery_storage::message_log::{
 };
 use rookery_storage_postgres::{PostgresConfig, PostgresDurability, PostgresStore};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::Postgres;
+use rookery_testkit::{Postgres, free_address};
 
 /// A day in milliseconds.
 pub(crate) const DAY: u64 = 24 * 60 * 60 * 1000;
@@ -84,6 +85,28 @@ pub(crate) async fn open(config: &PostgresConfig) -> Arc<PostgresStore> {
     PostgresStore::open(config, searchable, runtime, &registry)
         .await
         .unwrap()
+}
+
+/// Starts PgBouncer in transaction mode, and returns its URL. It connects to the server with these further `parameters`.
+pub(crate) fn pgbouncer(server: &Postgres, parameters: &str) -> (Process, String) {
+    let port = free_address().unwrap().port();
+    let (settings, users) = (
+        server.directory().join("pgbouncer.ini"),
+        server.directory().join("users"),
+    );
+    fs::write(&users, "\"rookery\" \"\"\n").unwrap();
+    let text = format!(
+        "[databases]\nrookery = host=127.0.0.1 port={} {parameters}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+         listen_port = {port}\nunix_socket_dir =\nauth_type = trust\nauth_file = {}\npool_mode = transaction\n\
+         default_pool_size = 2\n",
+        server.address.port(),
+        users.display()
+    );
+    fs::write(&settings, text).unwrap();
+    let mut command = Postgres::command(rookery_testkit::program("pgbouncer").unwrap()).unwrap();
+    let pooler = Process(command.arg(settings).stderr(Stdio::null()).spawn().unwrap());
+    let url = format!("postgresql://rookery@127.0.0.1:{port}/rookery");
+    (pooler, url)
 }
 
 /// Runs SQL in a transaction that stays open until the result is dropped.

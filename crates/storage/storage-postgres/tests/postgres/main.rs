@@ -12,6 +12,7 @@ mod lost_writes;
 mod model;
 mod partitions;
 mod plans;
+mod prepared;
 mod replication;
 mod retention;
 mod schema;
