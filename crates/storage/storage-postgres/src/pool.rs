@@ -284,10 +284,8 @@ impl managed::Manager for ConnectionManager {
         let targets = targets.map_err(|error| Failure::Temporary(error.to_string()))?;
         let target = targets.get(primary.index);
         let target = target.ok_or_else(|| Failure::Temporary("the URL has changed".to_owned()))?;
-        let connected = self
-            .connector
-            .connect_preparing(target, &primary.lost)
-            .await;
+        // Unboxed, this rarely used future would enlarge that of every statement.
+        let connected = Box::pin(self.connector.connect_preparing(target, &primary.lost)).await;
         let connection = connected.inspect_err(|_| self.status.request_check())?;
         if !primary.reads_committed {
             let set = "SET default_transaction_isolation = 'read committed'";

@@ -28,7 +28,7 @@ async fn append_and_read(store: &PostgresStore) {
         let stored = [AppendOutcome::Stored(row.id)];
         assert_eq!(store.append(vec![row]).await.unwrap(), stored);
     }
-    assert_eq!(archived(store, &romeo()).await, Vec::from_iter(times));
+    assert_eq!(archived(store, &romeo()).await, times.collect::<Vec<_>>());
 }
 
 /// Returns the application names of the appends, and the most prepared statements that any has seen.
