@@ -3,7 +3,6 @@
 //! All kinds of work share the open connections, so that none starves when the server grants fewer than configured.
 //! Each kind has its own limit, so that stalled writes do not hold up reads.
 
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_postgres::Row;
 
 use crate::config::PostgresConfig;
@@ -22,7 +21,7 @@ use crate::connection::{Connection, Connector};
 use crate::failure::Failure;
 use crate::metrics::{PostgresBackendLabel::Postgres, PostgresMetrics};
 use crate::statement::Statement;
-use crate::status::{PrimaryStatus, STALL_TIME};
+use crate::status::PrimaryStatus;
 
 /// The pause before the first retry. It doubles up to the second value.
 pub(crate) const RETRY_PAUSES: [Duration; 2] =
@@ -98,14 +97,8 @@ impl ConnectionPool {
 
     /// Runs `work`, and reports to the health check for as long as it is stalled.
     pub(crate) async fn watch_for_stall<T>(&self, work: impl Future<Output = T>) -> T {
-        let (mut work, mut limit) = (pin!(work), STALL_TIME);
-        loop {
-            if let Ok(result) = timeout(limit, &mut work).await {
-                return result;
-            }
-            self.status().report_stall(self.last_failure.lock().clone());
-            limit = Duration::from_secs(1);
-        }
+        let last_failure = || self.last_failure.lock().clone();
+        self.status().watch_for_stall(work, last_failure).await
     }
 
     /// When an operation that starts now stops retrying.
