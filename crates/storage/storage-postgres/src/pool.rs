@@ -95,7 +95,7 @@ impl ConnectionPool {
         &self.connections.manager().status
     }
 
-    /// Runs `work`, and reports to the health check for as long as it is stalled.
+    /// Runs `work`, and reports to the health check for as long as it is stalled. Not cancel-safe.
     pub(crate) async fn watch_for_stall<T>(&self, work: impl Future<Output = T>) -> T {
         let last_failure = || self.last_failure.lock().clone();
         self.status().watch_for_stall(work, last_failure).await
