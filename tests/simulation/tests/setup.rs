@@ -29,6 +29,8 @@ pub(crate) struct SimulationSetup {
     pub(crate) has_overlapping_faults: bool,
     /// Whether the run has the workload of room followers.
     pub(crate) has_followers: bool,
+    /// Whether each account's last logout is stored (XEP-0012), and writes of records are slow.
+    pub(crate) has_last_activity: bool,
 }
 
 impl SimulationSetup {
@@ -48,6 +50,7 @@ impl SimulationSetup {
             has_contacts: seed % 29 < 7,
             has_overlapping_faults: seed % 23 < 5,
             has_followers: false,
+            has_last_activity: false,
         }
     }
 

@@ -32,6 +32,7 @@ use rookery_delivery::{
     SenderCredit, ServiceStanzaSink as _, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
+use rookery_features::last_activity::LastActivityFeature;
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
 use rookery_shards::{AccountRouter, AccountRouterDeps, SessionSaver};
@@ -173,7 +174,7 @@ impl Node {
             hosts: ReloadableSettings::new(hosts()),
             services: services.all.clone(),
             nodes: running.nodes.clone(),
-            features: features(context, &process),
+            features: features(context, &process, &clock),
             store: Arc::clone(&running.store),
             log: Arc::clone(&running.log),
             scope: account_tasks.clone(),
@@ -298,9 +299,13 @@ impl Node {
 fn features(
     context: &Arc<RunContext>,
     process: &Arc<NodeProcess>,
+    clock: &Clock,
 ) -> rookery_extension::InstalledFeatures {
     let mut features = FeatureRegistry::new();
     features.install(Box::new(PushObserver::new(context, process)));
+    if context.setup.has_last_activity {
+        features.install(Box::new(LastActivityFeature::new(clock.clone())));
+    }
     features.freeze().unwrap()
 }
 

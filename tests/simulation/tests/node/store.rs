@@ -1,6 +1,7 @@
 //! A node's account store, with injected latency, failures and hangs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -19,6 +20,9 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 
 type StoreReturn<T> = Result<T, StoreError>;
+
+/// Longer than a login on another node.
+const SLOW_RECORD_WRITE: Duration = Duration::from_secs(1);
 
 /// An account store that wraps the shared in-memory store and injects faults.
 #[derive(Debug)]
@@ -125,6 +129,9 @@ impl AccountRecordStore for FaultyStore {
     ) -> StoreReturn<RecordUpdateOutcome> {
         if let Some(fault) = followers::begin_write(&self.context, &mut update).await {
             return self.write_followers(update, fence, fault).await;
+        }
+        if self.context.setup.has_last_activity {
+            tokio::time::sleep(SLOW_RECORD_WRITE).await;
         }
         let outage = self.context.outage_left();
         if !outage.is_zero() {

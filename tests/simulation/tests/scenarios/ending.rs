@@ -1,7 +1,14 @@
 //! Scenarios in which a session ends while stanzas from it or for it are delayed.
 
+use std::time::Duration;
+
 use super::{CHAT, ROOMS, run_scenario, run_scenario_from};
 use crate::setup::SimulationSetup;
+
+const LAST_ACTIVITY: SimulationSetup = SimulationSetup {
+    has_last_activity: true,
+    ..CHAT
+};
 
 /// Regression: an ended session's room join and leave were resent after a new session with the same
 /// JID had joined, and removed the new session.
@@ -268,11 +275,41 @@ fn a_session_is_replaced_while_it_waits_to_be_saved() {
         sim.cut(juliet);
         sim.send_iq_to(romeo, sim.jid(juliet));
         sim.run_for(500).await;
-        sim.take_store_away(std::time::Duration::from_secs(1));
+        sim.take_store_away(Duration::from_secs(1));
         sim.send_to(romeo, &sim.jid(juliet), false);
         sim.run_for(50).await;
         sim.log_in_without_joining(juliet, 0);
         sim.run_for(50).await;
         sim.restart_all();
+    });
+}
+
+/// Regression: the home that a new login started on another node fenced off the write of the last logout.
+#[test]
+fn a_logout_is_stored_before_a_login_moves_the_home() {
+    run_scenario(LAST_ACTIVITY, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        sim.cut(juliet);
+        sim.run_for(500).await;
+        sim.log_in_without_joining(juliet, 1);
+        sim.settle(Duration::from_secs(2)).await;
+        assert!(sim.has_last_logout(juliet).await);
+    });
+}
+
+/// Regression: the same happened when a message for the offline account started its home.
+#[test]
+fn a_logout_is_stored_before_a_message_moves_the_home() {
+    run_scenario(LAST_ACTIVITY, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let node = sim.random_below(3);
+        let juliet = sim.log_in("juliet/one", node).await;
+        sim.log_out(juliet);
+        for _ in 0..10 {
+            sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+            sim.run_for(200).await;
+        }
+        sim.settle(Duration::from_secs(2)).await;
+        assert!(sim.has_last_logout(juliet).await);
     });
 }

@@ -31,6 +31,7 @@ const CHAT: SimulationSetup = SimulationSetup {
     has_contacts: false,
     has_overlapping_faults: false,
     has_followers: false,
+    has_last_activity: false,
 };
 const ROOMS: SimulationSetup = SimulationSetup {
     has_rooms: true,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rookery_stanza::Jid;
+use rookery_storage::AccountRecordStore as _;
 use tokio::time::Instant;
 
 use super::Simulator;
@@ -64,6 +65,13 @@ impl Simulator {
     pub(crate) fn messages_read(&self, client: usize) -> usize {
         let stream = self.clients[client].stream.as_ref().unwrap();
         self.context.checker().messages_read(stream.id)
+    }
+
+    /// Whether the store has a last logout of the client's account.
+    pub(crate) async fn has_last_logout(&self, client: usize) -> bool {
+        let (store, account) = (&self.stores.accounts, self.jid(client).bare());
+        let records = store.read_data(&account, "last_activity", None).await;
+        !records.unwrap().is_empty()
     }
 
     /// Returns a number below `end` that depends on the seed.

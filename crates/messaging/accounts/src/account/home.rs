@@ -9,7 +9,7 @@ use rookery_homes::StoreJobScheduler;
 use rookery_storage::message_log::LastIdAndUndeliveredCount;
 use rookery_storage::{AccountAccess, StoredAccountState};
 
-use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation};
 use super::subscription::removed_contacts;
 use super::{
     Account, AccountInput, AccountInputContext, InputQueue, InputSourceAndPermit, QueuedInput,
@@ -340,6 +340,12 @@ impl AccountActorState {
             turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,
         }
+    }
+
+    /// Whether an update of the account's records, such as its last logout, waits for the store.
+    pub fn is_updating_records(&self) -> bool {
+        let mut writes = self.scheduler.steps().flat_map(|(step, _)| &step.writes);
+        writes.any(|(write, _)| matches!(write.change, AccountStoreOperation::Data(_)))
     }
 
     /// How many messages are queued or wait for the store.

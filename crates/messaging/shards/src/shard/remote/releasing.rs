@@ -1,5 +1,5 @@
 //! Frees the resource of an ended session once its rooms and local contacts have processed its departure, and its
-//! delivery confirmations are persisted.
+//! delivery confirmations and records are stored.
 
 use std::sync::Arc;
 
@@ -114,10 +114,10 @@ impl ShardClusterState {
             }
             let slot = slots.of(&released.session.jid.bare());
             slot.is_none_or(|slot| {
-                let stores_positions = slot.home.account.has_subscribed()
-                    && slot.home.scheduler.is_busy()
-                    && now < released.until;
-                !stores_positions
+                // A new home on another node would fence these writes off.
+                let stores_records = slot.home.is_updating_records()
+                    || slot.home.account.has_subscribed() && slot.home.scheduler.is_busy();
+                (!stores_records || now >= released.until)
                     && (!slot.home.account.is_idle() || !slot.is_persisting_confirmations())
             })
         };
