@@ -95,7 +95,7 @@ impl StoreJobBatcher {
                 .await;
         };
         if !self.tasks.spawn_here("account-load", task) {
-            let state = unavailable("the node is stopping, or runs too many tasks");
+            let state = unavailable("the node runs too many tasks");
             todo.push_back(DeferredShardWork::Loaded(Box::new(AccountLoaded {
                 account,
                 state,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::ExceededLimit;
-use rookery_lifecycle::TaskScope;
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
 
 use crate::metrics::RouterMetrics;
 use crate::shard::AccountWorkerAddresses;
@@ -24,7 +24,7 @@ impl ShardTaskSpawner {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> bool {
-        self.count(self.scope.spawn(name, task).is_ok())
+        self.count(self.scope.spawn(name, task))
     }
 
     /// Starts a background task that stays on this thread. If too many are running, counts the
@@ -34,7 +34,7 @@ impl ShardTaskSpawner {
         name: &'static str,
         task: impl Future<Output = ()> + 'static,
     ) -> bool {
-        self.count(self.scope.spawn_here(name, task).is_ok())
+        self.count(self.scope.spawn_here(name, task))
     }
 
     /// The addresses of all actors that run accounts, and the index of the one that a task reports to.
@@ -42,10 +42,12 @@ impl ShardTaskSpawner {
         (Arc::clone(&self.shards), self.index)
     }
 
-    fn count(&self, is_started: bool) -> bool {
-        if !is_started {
+    /// A task that comes after shutdown has closed the scope is treated like those that it cancelled: it never reports.
+    fn count(&self, spawned: Result<(), TaskSpawnError>) -> bool {
+        let is_refused = spawned == Err(TaskSpawnError::Full);
+        if is_refused {
             self.metrics.shared.count_exceeded(ExceededLimit::Tasks);
         }
-        is_started
+        !is_refused
     }
 }

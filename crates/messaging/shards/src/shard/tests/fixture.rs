@@ -59,6 +59,7 @@ pub(super) struct TestShards {
     pub(super) store: Arc<PausableStore>,
     pub(super) log: Arc<MemoryMessageLog>,
     pub(super) component: Arc<FakeComponent>,
+    pub(super) scope: TaskScope,
     arbiters: Vec<Arbiter>,
     sessions: AtomicU64,
     later: Arc<Notify>,
@@ -187,6 +188,7 @@ impl TestShards {
         };
         let component = Arc::new(FakeComponent::default());
         let service: Arc<dyn DomainService> = component.clone();
+        let scope = TaskScope::new("test", Handle::current(), 1000);
         let parts = AccountRouterDeps {
             store_timeout: Duration::from_secs(15),
             hooks: rookery_delivery::Hooks::default(),
@@ -201,7 +203,7 @@ impl TestShards {
             features: registry.freeze().unwrap(),
             store: store.clone(),
             log: log.clone(),
-            scope: TaskScope::new("test", Handle::current(), 1000),
+            scope: scope.clone(),
             clock: Clock::system(),
             registry: Metrics::new(),
         };
@@ -210,6 +212,7 @@ impl TestShards {
             store,
             log,
             component,
+            scope,
             arbiters,
             sessions: AtomicU64::new(0),
             later,

@@ -5,6 +5,7 @@ mod outside;
 mod removal;
 mod results;
 mod sessions;
+mod shutdown;
 mod store;
 mod store_batching;
 mod tombstones;
