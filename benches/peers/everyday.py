@@ -33,13 +33,20 @@ from stores import POSTGRES_DURABILITY, Postgres, replicated_postgres
 ROWS = ["light", "logins", "saturated", "delayed"]
 ROWS_BY_SERVER = {
     "node": ["light"],
+    "node-one-worker": ["light"],
     "node-previous": ["light"],
     "prosody": ["light"],
     "cluster": ROWS,
     "cluster-previous": ROWS,
     "ejabberd": ["light", "saturated"],
 }
-RATIOS = [("node", "prosody"), ("node", "node-previous"), ("cluster", "ejabberd"), ("cluster", "cluster-previous")]
+RATIOS = [
+    ("node", "prosody"),
+    ("node-one-worker", "prosody"),
+    ("node", "node-previous"),
+    ("cluster", "ejabberd"),
+    ("cluster", "cluster-previous"),
+]
 #: Enough that the delay alone does not limit the rate, and below `limits.unauthenticated_per_address`.
 PARALLEL_LOGINS = 100
 WRITES_TIMEOUT_SECONDS = 120
@@ -48,6 +55,14 @@ LOGIN_RATE = "logins/s"
 Figures = dict[str, float]
 #: The value of each repeat, by row, figure and server.
 Results = dict[str, dict[str, dict[str, list[float]]]]
+
+
+class OneWorkerRookery(ArchivingRookery):
+    def keys(self, plain: bool) -> dict[str, str]:
+        return super().keys(plain) | {"runtime.arbiters": "1"}
+
+
+SINGLE_SERVERS: dict[str, type[Server]] = {"prosody": ArchivingProsody, "node-one-worker": OneWorkerRookery}
 
 
 class Benchmark:
@@ -75,7 +90,7 @@ class Benchmark:
                     port = stack.enter_context(delayed_port(self.postgres.port, self.options.delay_ms / 1000))
                     server.url = self.postgres.url(folder.name, port)
             else:
-                server = (ArchivingProsody if name == "prosody" else ArchivingRookery)(folder, [])
+                server = SINGLE_SERVERS.get(name, ArchivingRookery)(folder, [])
             stack.callback(server.kill)
             server.name = name
             if isinstance(server, Rookery):
