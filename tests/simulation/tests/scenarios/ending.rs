@@ -297,7 +297,7 @@ fn a_logout_is_stored_before_a_login_moves_the_home() {
     });
 }
 
-/// Regression: the same happened when a message for the offline account started its home.
+/// Regression: the home that a message for the offline account started fenced off the write of the last logout.
 #[test]
 fn a_logout_is_stored_before_a_message_moves_the_home() {
     run_scenario(LAST_ACTIVITY, async |sim| {
