@@ -2,7 +2,7 @@
 //!
 //! A voter grants no vote while it receives heartbeats, so the transfer takes three steps:
 //!
-//! 1. The leader pauses proposals until the successor has the whole log.
+//! 1. The leader finishes the proposals in flight, and pauses further ones until the successor has the whole log.
 //! 2. The leader announces the next term to all voters, including itself, with the successor as its sender. The voters
 //!    then stop following the old leader.
 //! 3. The successor starts a normal election.
@@ -10,15 +10,15 @@
 //! If a step fails, a leader is elected after the election timeout. The announcement is an `AppendEntries` request
 //! whose previous entry does not exist, so a voter adopts the term and leaves its log unchanged.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::CommittedLeaderId;
 use openraft::raft::AppendEntriesRequest;
 use rookery_wire::raft as wire;
+use tokio::sync::SemaphorePermit;
 use tonic::Request;
 
-use crate::member::{ProposeError, RaftMember};
+use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
 use crate::raft::message;
 use crate::raft::{LogId, NodeAddress, Vote};
 
@@ -45,32 +45,6 @@ pub enum LeaderTransferError {
     Refused(String),
 }
 
-/// Whether new Raft proposals are paused, so that the next leader can catch up during a leadership transfer.
-#[derive(Debug, Default)]
-pub(crate) struct ProposalPauseFlag(AtomicBool);
-
-/// Guard that pauses proposals until it is dropped.
-struct ProposalPauseGuard<'a>(&'a ProposalPauseFlag);
-
-// === impl ProposalPauseFlag ===
-
-impl ProposalPauseFlag {
-    pub(crate) fn is_paused(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-
-    fn pause(&self) -> ProposalPauseGuard<'_> {
-        self.0.store(true, Ordering::Release);
-        ProposalPauseGuard(self)
-    }
-}
-
-impl Drop for ProposalPauseGuard<'_> {
-    fn drop(&mut self) {
-        self.0.0.store(false, Ordering::Release);
-    }
-}
-
 // === impl RaftMember ===
 
 impl RaftMember {
@@ -84,8 +58,10 @@ impl RaftMember {
             let stands = self.raft.trigger().elect().await;
             return stands.map_err(|error| stopped(error.to_string()));
         }
-        let _held = self.pause.pause();
-        self.until_caught_up(successor).await?;
+        let caught_up = tokio::time::timeout(STEP_TIMEOUT, self.pause_for(successor)).await;
+        let Ok(Some(paused)) = caught_up else {
+            return Err(LeaderTransferError::Behind(successor));
+        };
         let metrics = self.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
         let address = |id: u64| group.get_node(&id).map(|NodeAddress(at)| at.clone());
@@ -118,6 +94,8 @@ impl RaftMember {
         };
         let stepped_down = self.raft.append_entries(own).await;
         stepped_down.map_err(|error| stopped(error.to_string()))?;
+        // If the successor loses its election, this node may lead again and must accept proposals.
+        drop(paused);
         let address = address(successor).unwrap_or_default();
         let mut request = Request::new(wire::LeadRequest { member: successor });
         request.set_timeout(RPC_TIMEOUT);
@@ -130,16 +108,21 @@ impl RaftMember {
         self.until_elected(successor).await
     }
 
-    async fn until_caught_up(&self, successor: u64) -> Result<(), LeaderTransferError> {
+    /// Takes all proposal slots, so that the log stops growing, and waits until `successor` has the whole log.
+    async fn pause_for(&self, successor: u64) -> Option<SemaphorePermit<'_>> {
+        let slots = self
+            .proposal_slots
+            .acquire_many(MAX_CONCURRENT_PROPOSALS.into());
+        let paused = slots.await.ok()?;
+        // Raft's metrics may not show the last proposal yet.
+        let applied = Some(self.table.applied());
         let mut metrics = self.raft.metrics();
         let has_all = metrics.wait_for(|now| {
             let has = now.replication.as_ref().and_then(|all| all.get(&successor));
-            has.is_some_and(|has| has.map(|id| id.index) >= now.last_log_index)
+            has.is_some_and(|has| has.map(|id| id.index) >= now.last_log_index.max(applied))
         });
-        match tokio::time::timeout(STEP_TIMEOUT, has_all).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(LeaderTransferError::Behind(successor)),
-        }
+        has_all.await.ok()?;
+        Some(paused)
     }
 
     pub(crate) async fn until_elected(&self, successor: u64) -> Result<(), LeaderTransferError> {

@@ -25,7 +25,6 @@ use tonic::{Code, Status};
 use crate::forwarding::RoutingTableView;
 use crate::identity::NodeIdentity;
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::ProposalPauseFlag;
 use crate::lease::ClusterLeaseState;
 use crate::metrics::{ClusterMetrics, ProposalResult};
 use crate::peers::PeerChannels;
@@ -48,7 +47,7 @@ const LEADER_TIMEOUT_MS: u64 = 3_000;
 /// Maximum number of proposals that the leader passes to openraft at once.
 ///
 /// openraft syncs them to disk one by one and sends no heartbeat meanwhile. A longer queue would cause an election.
-pub(crate) const MAX_CONCURRENT_PROPOSALS: usize = 4;
+pub(crate) const MAX_CONCURRENT_PROPOSALS: u8 = 4;
 
 /// This node's state as a cluster member.
 pub(crate) struct RaftMember {
@@ -58,7 +57,6 @@ pub(crate) struct RaftMember {
     pub(crate) table: Arc<ClusterRoutingTable>,
     pub(crate) metrics: ClusterMetrics,
     pub(crate) clock: Clock,
-    pub(crate) pause: ProposalPauseFlag,
     pub(crate) proposal_slots: Semaphore,
     pub(crate) last_contact: Arc<LastRaftContact>,
     pub(crate) leases: ClusterLeaseState,
@@ -183,9 +181,6 @@ impl RaftMember {
     ) -> Result<(u64, RoutingCommandResult), LeaderAppendError> {
         let turn = self.proposal_slots.acquire().await;
         let _turn = turn.map_err(|closed| LeaderAppendError::Stopped(closed.to_string()))?;
-        if self.pause.is_paused() {
-            return Err(LeaderAppendError::NotLeader);
-        }
         // A timeout is needed: openraft never answers this write if a new leader discards the entry
         // and then sends this node a snapshot.
         let written = timeout(

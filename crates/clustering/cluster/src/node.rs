@@ -28,7 +28,6 @@ use crate::error::ClusterError;
 use crate::forwarding::{ForwardingService, PeerForwarder, PeerQueueLimits};
 use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::ProposalPauseFlag;
 use crate::lease::ClusterLeaseState;
 use crate::lease::timeout::FailureTimeout;
 use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
@@ -224,9 +223,8 @@ impl ClusterNode {
             table,
             metrics: metrics.clone(),
             clock: settings.clock.clone(),
-            pause: ProposalPauseFlag::default(),
             last_contact: unresponsive,
-            proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
+            proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS.into()),
             leases: ClusterLeaseState::new(rookery_lifecycle::boot_time()),
             rebalancing: Arc::clone(&sessions_service.rebalancing),
             tracer: Tracer::of(&settings.registry),

@@ -8,6 +8,7 @@
 
 mod events;
 mod founding;
+mod leadership;
 mod leaving;
 mod metrics;
 mod mutual_tls;
@@ -28,7 +29,8 @@ use rookery_routing::{
 
 use tempfile::TempDir;
 
-use running::{ClusterTestNode, bind, has, new, start, wait_for_voters};
+use leadership::have_lead;
+use running::{bind, has, new, start, wait_for_voters};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
@@ -128,51 +130,6 @@ fn remove(directory: &TempDir, ending: &str) {
         if path.extension().is_some_and(|it| it == ending) {
             std::fs::remove_file(path).unwrap();
         }
-    }
-}
-
-/// Makes member `id` the leader. Retries, because on a busy machine another node may be elected
-/// first.
-async fn have_lead(asked: &ClusterTestNode, id: MemberId) {
-    let led = || asked.node.until(|node| node.leader().is_some());
-    led().await.unwrap();
-    while asked.node.transfer_leadership(id).await.is_err() {
-        led().await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_transfer_works_during_table_changes() {
-    let first = new(&[]).await;
-    let second = new(&[&first.address]).await;
-    let third = new(&[&first.address]).await;
-    let nodes = [&first, &second, &third];
-    wait_for_voters(&nodes).await;
-    let changing = async {
-        for (session, node) in (0..200).zip(nodes.iter().cycle()) {
-            let account = format!("user{session}@example.com");
-            assert_eq!(node.bind(&account, session).await, RouteChangeOutcome::Done);
-        }
-    };
-    let leading = async {
-        // Send the request to the leader, to the successor, and to a third node.
-        for (asked, successor) in [(&first, &second), (&third, &third), (&second, &first)] {
-            have_lead(asked, successor.node.id()).await;
-        }
-    };
-    tokio::join!(changing, leading);
-    while first.node.leader() == Some(first.node.id()) {
-        first.node.step_down().await;
-    }
-    for node in nodes {
-        assert!(!node.node.has_stopped());
-        node.until("every table has the last change", |table| {
-            has(table, "user199@example.com", 199)
-        })
-        .await;
-    }
-    for running in [first, second, third] {
-        running.stop().await;
     }
 }
 

@@ -136,13 +136,12 @@ fn member(id: u64, raft: Raft) -> RaftMember {
         table: Arc::new(ClusterRoutingTable::new()),
         metrics: ClusterMetrics::of(&registry),
         clock: Clock::system(),
-        pause: crate::leader_transfer::ProposalPauseFlag::default(),
         last_contact: Arc::<LastRaftContact>::default(),
         rebalancing: Arc::default(),
         leases: crate::lease::ClusterLeaseState::new(rookery_lifecycle::boot_time()),
         tracer: Tracer::default(),
         readiness: Mutex::default(),
-        proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
+        proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS.into()),
     }
 }
 
