@@ -1,14 +1,15 @@
 //! Nodes that shut down gracefully never cost the cluster its quorum, and need not be decommissioned first.
 
 use futures_util::future::{join_all, try_join_all};
-use rookery_testkit::{Cluster, Server};
+use rookery_testkit::{Client, Cluster, Server};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::resumable_client::ResumableClient;
 use crate::resumption::until_delivered;
-use crate::support::{account, nodes, until_healthy};
+use crate::support::{account, nodes, options, until_healthy};
 
 const VOTERS: &str = "rookery_raft_members{role=\"voter\"}";
+const PEER_STATE: &str = "rookery_cluster_peer_state";
 
 /// Stops these nodes at once, as a scale-down does.
 async fn terminate(nodes: &mut [Server]) {
@@ -105,4 +106,36 @@ async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_n
         late[0].restart().await.unwrap();
     };
     tokio::join!(join_all(resumed), returns);
+}
+
+/// A node that stops without being marked as draining is given sessions, and counts as crashed afterwards: no
+/// resumption waits for the sessions that it has saved.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_node_that_stops_during_an_election_is_marked_as_draining_after_it() {
+    let mut options = options(1, "[stream]\nclose_timeout_seconds = 30");
+    // An election then takes longer than a stopping node waits for its announcement.
+    let heartbeat = ("ROOKERY_CLUSTER_HEARTBEAT_MS".into(), "400".into());
+    options.environment.push(heartbeat);
+    let mut cluster = Cluster::start(3, options).await.unwrap();
+    until_healthy(&cluster.nodes[0], 3).await;
+    // The shutdown waits for this client, so the node stays for the election.
+    let mut client = Client::connect(cluster.nodes[2].c2s).await.unwrap();
+    client.open("localhost").await.unwrap();
+    cluster.nodes[0].kill().unwrap();
+    cluster.nodes[2].signal("TERM").unwrap();
+    let deadline = Instant::now() + Duration::from_secs(25);
+    loop {
+        let (_, metrics) = cluster.nodes[1].get("/metrics").await.unwrap();
+        let mut peers = metrics.lines().filter(|it| it.starts_with(PEER_STATE));
+        if peers.any(|it| it.ends_with("state=\"draining\"} 1")) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "it is still listed as serving");
+        sleep(Duration::from_millis(100)).await;
+    }
+    drop(client);
+    assert!(cluster.nodes[2].exited().await.unwrap().success());
+    let log = cluster.nodes[2].log();
+    assert!(log.contains("that this node is draining"), "{log}");
 }

@@ -213,9 +213,10 @@ impl JoinedCluster {
             drain_metrics: drained,
             registry: context.registry.clone(),
             clock: context.clock.clone(),
+            scope: cluster.scope.clone(),
             closed: Arc::default(),
         };
-        handover.spawn_tasks(&cluster.scope, &context.drain_signal)?;
+        handover.spawn_tasks(&context.drain_signal)?;
         cluster.view.probe_others(&cluster.scope)?;
         if let Some(file) = context.size_file.clone() {
             let node = Arc::clone(&cluster.node);

@@ -16,15 +16,14 @@ use rookery_stanza::Jid;
 use rookery_storage::AccountDataStore;
 use rookery_telemetry::MetricRegistry;
 use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::drain_gate::{DrainGate, StoreCheck};
 use crate::drain_metrics::{DrainMetrics, DrainedSessionOutcome};
 use crate::settings::RunningSettings;
 
-/// Timeout for recording the drain in the Raft log. After a timeout, shutdown continues, and the other nodes find out
-/// by themselves that this node has stopped.
+/// How long shutdown waits for the Raft log to record the drain.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time that an operator's drain gets to move the sessions. Less than `rookery node drain` waits by default.
@@ -52,6 +51,7 @@ pub(crate) struct NodeDrainCoordinator {
     pub(crate) drain_metrics: DrainMetrics,
     pub(crate) registry: MetricRegistry,
     pub(crate) clock: Clock,
+    pub(crate) scope: TaskScope,
     /// The sessions that this drain has counted as closed, which may take seconds to end. The task that moves sessions
     /// holds the lock.
     pub(crate) closed: Arc<Mutex<BTreeSet<Jid>>>,
@@ -62,11 +62,8 @@ pub(crate) struct NodeDrainCoordinator {
 impl NodeDrainCoordinator {
     /// Starts the tasks that carry out the operator's drain and rebalance requests. The tasks end
     /// when shutdown begins, because [`leave`](Self::leave) then moves the sessions.
-    pub(crate) fn spawn_tasks(
-        &self,
-        scope: &TaskScope,
-        end: &DrainSignal,
-    ) -> Result<(), TaskSpawnError> {
+    pub(crate) fn spawn_tasks(&self, end: &DrainSignal) -> Result<(), TaskSpawnError> {
+        let scope = &self.scope;
         let until_end = |work: BoxFuture<'static, ()>| {
             let mut end = end.clone();
             async move {
@@ -132,12 +129,10 @@ impl NodeDrainCoordinator {
         self.health
             .wait_status()
             .begin("the cluster to record that this node drains");
-        let drain = RoutingCommand::Drain(self.node.id());
-        let noted = timeout(ANNOUNCE_TIMEOUT, self.node.propose(&drain)).await;
-        let is_noted = matches!(noted, Ok(Ok(_)));
+        let is_noted = self.announce_drain().await;
         if !is_noted {
             tracing::info!(
-                "could not announce to the cluster that this node is draining; shutdown continues anyway"
+                "the cluster has not yet recorded that this node is draining; shutdown continues anyway"
             );
         }
         let can_give = is_noted || self.node.has_leader();
@@ -151,6 +146,20 @@ impl NodeDrainCoordinator {
             self.drain_metrics.end(self.open_sessions(&closed).len());
         }
         are_elsewhere
+    }
+
+    /// Returns whether the cluster has recorded the drain in time.
+    ///
+    /// If not, the attempts continue during the shutdown. While the node is listed as serving, it is given sessions.
+    /// Once it has stopped it would count as crashed, so no resumption would wait for the sessions that it has saved.
+    async fn announce_drain(&self) -> bool {
+        let (node, (done, noted)) = (Arc::clone(&self.node), oneshot::channel());
+        let announce = async move {
+            let proposed = node.propose(&RoutingCommand::Drain(node.id())).await;
+            done.send(proposed.is_ok()).unwrap_or_default();
+        };
+        self.scope.spawn("drain announcement", announce).is_ok()
+            && timeout(ANNOUNCE_TIMEOUT, noted).await == Ok(Ok(true))
     }
 
     /// Moves the resumable sessions to other nodes, and closes the remaining sessions.
