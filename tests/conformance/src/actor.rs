@@ -13,7 +13,7 @@ use crate::expectation::{self, STREAM};
 use crate::scene::ActorInitialState;
 
 /// How long an actor waits for an expected event.
-const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A named participant in a scene.
 #[derive(Debug)]

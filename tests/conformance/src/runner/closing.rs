@@ -1,8 +1,9 @@
 //! Steps that close a stream or a connection, or expect the server to close it.
 
-use rookery_testkit::ClientError;
+use rookery_testkit::{Client, ClientError};
+use tokio::time::timeout;
 
-use crate::actor::ActorEvent;
+use crate::actor::{ActorEvent, RECEIVE_TIMEOUT};
 use crate::error::StepError;
 use crate::scene::{Action, ActorInitialState};
 
@@ -21,14 +22,7 @@ impl SceneRunner<'_> {
             Action::StreamEndsWith(condition) => self.stream_ends_with(name, condition).await,
             Action::ConnectionEnds => self.expect_closed(name).await,
             Action::HandshakeFails => self.handshake_fails(name).await,
-            Action::CloseStream => {
-                self.send(name, b"</stream:stream>").await?;
-                self.expect_event(name, "</stream:stream>", |event| {
-                    matches!(event, ActorEvent::StreamEnd)
-                })
-                .await?;
-                self.expect_closed(name).await
-            }
+            Action::CloseStream => self.close_stream(name).await,
             Action::Disconnect => self.disconnect(name).await,
             Action::LogInAgain => {
                 let ActorInitialState::Client { local, resource } = self.actor(name)?.role.clone()
@@ -101,25 +95,59 @@ impl SceneRunner<'_> {
         }
     }
 
-    /// Drops a connection, and pings its full JID until the server reports that the session is gone.
+    async fn close_stream(&mut self, name: &str) -> Result<(), StepError> {
+        let jid = self.actor(name)?.jid().map(str::to_owned);
+        self.send(name, b"</stream:stream>").await?;
+        self.expect_event(name, "</stream:stream>", |event| {
+            matches!(event, ActorEvent::StreamEnd)
+        })
+        .await?;
+        self.expect_closed(name).await?;
+        self.await_unbind(jid.as_deref()).await
+    }
+
     async fn disconnect(&mut self, name: &str) -> Result<(), StepError> {
         let actor = self.actor(name)?;
         let jid = actor.jid().map(str::to_owned);
         if let Some(client) = actor.take_client() {
             client.abort();
         }
+        self.await_unbind(jid.as_deref()).await
+    }
+
+    /// Waits until the server has unbound this full JID, and so has sent its unavailable presence. The barrier cannot
+    /// wait for that, because it covers only connected clients.
+    async fn await_unbind(&self, jid: Option<&str>) -> Result<(), StepError> {
         let Some(jid) = jid else { return Ok(()) };
         let mut asker = self.log_in("stagehand", &self.names.suffix).await?;
-        let request = format!(
-            "<iq type='get' id='{ID_PREFIX}gone' to='{jid}'><ping xmlns='urn:xmpp:ping'/></iq>\
-             <iq type='get' id='{ID_PREFIX}ping' to='{HOST}'><ping xmlns='urn:xmpp:ping'/></iq>"
-        );
-        let gone = format!("{ID_PREFIX}gone");
-        loop {
-            asker.send(&request).await?;
-            if asker.element().await?.attribute("id") == Some(&gone) {
-                return Ok(());
-            }
+        let unbound = async {
+            ping_until_bounced(&mut asker, jid).await?;
+            // A closing session bounces IQs at once, but holds messages until it has unbound. This one may not be
+            // stored, so it then bounces (RFC 6121 §8.5.3.2.1).
+            let id = format!("{ID_PREFIX}unbound");
+            let message = format!(
+                "<message id='{id}' to='{jid}'><no-store xmlns='urn:xmpp:hints'/></message>"
+            );
+            asker.send(message).await?;
+            asker.until(|it| it.attribute("id") == Some(&id)).await
+        };
+        let unbound = timeout(RECEIVE_TIMEOUT, unbound).await;
+        unbound.map_err(|_| ClientError::Silence)??;
+        Ok(())
+    }
+}
+
+/// Pings a full JID until a ping bounces, which shows that the server has noticed the end of the connection.
+async fn ping_until_bounced(asker: &mut Client, jid: &str) -> Result<(), ClientError> {
+    let id = format!("{ID_PREFIX}gone");
+    let request = format!(
+        "<iq type='get' id='{id}' to='{jid}'><ping xmlns='urn:xmpp:ping'/></iq>\
+         <iq type='get' id='{ID_PREFIX}ping' to='{HOST}'><ping xmlns='urn:xmpp:ping'/></iq>"
+    );
+    loop {
+        asker.send(&request).await?;
+        if asker.element().await?.attribute("id") == Some(&id) {
+            return Ok(());
         }
     }
 }
