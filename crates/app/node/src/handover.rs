@@ -132,7 +132,7 @@ impl NodeDrainCoordinator {
         let is_noted = self.announce_drain().await;
         if !is_noted {
             tracing::info!(
-                "the cluster has not yet recorded that this node is draining; shutdown continues anyway"
+                "the cluster has not yet recorded that this node is draining; retrying during the shutdown"
             );
         }
         let can_give = is_noted || self.node.has_leader();

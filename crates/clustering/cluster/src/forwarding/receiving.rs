@@ -141,11 +141,11 @@ impl PeerMessageDispatcher {
             let table = group.iter().map(|it| it.table).max().unwrap_or_default();
             shared.table.until_applied(table).await;
             // The local routing table is now at least as new as the sender's. If it does not list
-            // the sending node, that node was declared dead.
+            // the sending node, that node has stopped or was declared dead.
             if shared.table.address(self.from).is_none() {
                 tracing::info!(
                     node = self.from.0,
-                    "refusing peer messages from a node process that was declared dead"
+                    "refusing peer messages from a node process that has stopped or was declared dead"
                 );
                 shared.inboxes.lock().remove(&self.from);
                 return;
