@@ -22,7 +22,14 @@ impl SceneRunner<'_> {
             Action::StreamEndsWith(condition) => self.stream_ends_with(name, condition).await,
             Action::ConnectionEnds => self.expect_closed(name).await,
             Action::HandshakeFails => self.handshake_fails(name).await,
-            Action::CloseStream => self.close_stream(name).await,
+            Action::CloseStream => {
+                self.send(name, b"</stream:stream>").await?;
+                self.expect_event(name, "</stream:stream>", |event| {
+                    matches!(event, ActorEvent::StreamEnd)
+                })
+                .await?;
+                self.expect_closed(name).await
+            }
             Action::Disconnect => self.disconnect(name).await,
             Action::LogInAgain => {
                 let ActorInitialState::Client { local, resource } = self.actor(name)?.role.clone()
@@ -95,35 +102,22 @@ impl SceneRunner<'_> {
         }
     }
 
-    async fn close_stream(&mut self, name: &str) -> Result<(), StepError> {
-        let jid = self.actor(name)?.jid().map(str::to_owned);
-        self.send(name, b"</stream:stream>").await?;
-        self.expect_event(name, "</stream:stream>", |event| {
-            matches!(event, ActorEvent::StreamEnd)
-        })
-        .await?;
-        self.expect_closed(name).await?;
-        self.await_unbind(jid.as_deref()).await
-    }
-
+    /// Drops a connection, and waits until the server has unbound its resource and sent its unavailable presence.
+    /// The barrier cannot wait for that, because it covers only connected clients.
+    ///
+    /// If the session's privacy list denies messages, this can return before the unbind.
     async fn disconnect(&mut self, name: &str) -> Result<(), StepError> {
         let actor = self.actor(name)?;
         let jid = actor.jid().map(str::to_owned);
         if let Some(client) = actor.take_client() {
             client.abort();
         }
-        self.await_unbind(jid.as_deref()).await
-    }
-
-    /// Waits until the server has unbound this full JID, and so has sent its unavailable presence. The barrier cannot
-    /// wait for that, because it covers only connected clients.
-    async fn await_unbind(&self, jid: Option<&str>) -> Result<(), StepError> {
         let Some(jid) = jid else { return Ok(()) };
         let mut asker = self.log_in("stagehand", &self.names.suffix).await?;
         let unbound = async {
-            ping_until_bounced(&mut asker, jid).await?;
-            // A closing session bounces IQs at once, but holds messages until it has unbound. This one may not be
-            // stored, so it then bounces (RFC 6121 §8.5.3.2.1).
+            ping_until_bounced(&mut asker, &jid).await?;
+            // A closing session bounces IQs at once, but holds messages until it has unbound. The hint keeps this
+            // one out of offline storage, so it then bounces (RFC 6121 §8.5.3.2.1).
             let id = format!("{ID_PREFIX}unbound");
             let message = format!(
                 "<message id='{id}' to='{jid}'><no-store xmlns='urn:xmpp:hints'/></message>"
