@@ -361,7 +361,12 @@ impl Fixture {
 
     /// Waits until a series has this value.
     pub(crate) fn wait_for_metric(&self, series: &str, value: u64) {
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while self.metric(series) != value {
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "{series} did not become {value}"
+            );
             std::thread::yield_now();
         }
     }

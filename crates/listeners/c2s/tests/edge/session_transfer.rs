@@ -184,10 +184,14 @@ fn stream_resumes_on_another_node_without_loss_or_duplicates() {
     assert!(two.is_some() && two < three, "{again}");
     client.send("<a xmlns='urn:xmpp:sm:3' h='4'/><message id='on'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
     client.read_until("<a xmlns='urn:xmpp:sm:3' h='2'/>");
-    for (node, detached) in [(first, 0), (second, 0)] {
-        assert_eq!(node.metric("sm_detached_sessions"), detached);
-        assert_eq!(node.metric("sm_unacked_stanzas"), 0);
-        assert_eq!(node.metric("sm_unacked_stanzas_max"), 0);
+    for gauge in [
+        "sm_detached_sessions",
+        "sm_unacked_stanzas",
+        "sm_unacked_stanzas_max",
+    ] {
+        // The client can resume before the old node has dropped its copy of the session.
+        first.wait_for_metric(gauge, 0);
+        assert_eq!(second.metric(gauge), 0, "{gauge}");
     }
     let resumed = "sm_resumptions_total{origin=\"other_node\",result=\"ok\"}";
     assert_eq!(second.metric(resumed), 1);
