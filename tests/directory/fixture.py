@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, ClassVar
 from urllib.request import urlopen
 
+from pykit.certificates import Authority
 from pykit.namespaces import use_hosts_file
 from pykit.processes import TIMEOUT, Process
 from pykit.programs import ROOT, rookery
-from sip.certificates import Authority
 
 from directory.client import Client, name
 

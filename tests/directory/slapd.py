@@ -1,7 +1,7 @@
 """OpenLDAP, set up as its recipe says."""
 
+from pykit.certificates import Authority
 from pykit.processes import Process, is_listening
-from sip.certificates import Authority
 
 from directory.fixture import SERVICE_PASSWORD, code_blocks, password, run
 

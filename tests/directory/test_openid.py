@@ -7,8 +7,8 @@ from urllib.request import urlopen
 
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from pykit.certificates import Authority
 from pykit.processes import TIMEOUT, is_listening
-from sip.certificates import Authority
 
 from directory.client import SASL
 from directory.fixture import HOST, SERVICE_PASSWORD, DirectoryTest, recipe

@@ -2,7 +2,7 @@
 
 import time
 
-from sip.certificates import Authority
+from pykit.certificates import Authority
 
 from directory.fixture import HOST, DirectoryTest, password, recipe, run
 from directory.slapd import BASE, DATABASE, Slapd, group, person

@@ -9,9 +9,9 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+from pykit.certificates import Authority
 from pykit.processes import TIMEOUT, Process
 from pykit.programs import Missing, rookery
-from sip.certificates import Authority
 
 HOST = "localhost"
 SERVICE = f"conference.{HOST}"

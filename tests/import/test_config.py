@@ -8,8 +8,8 @@ from unittest import TestCase
 
 import scenario as s
 from directory.client import Client
+from pykit.certificates import Authority
 from servers import HOST, Rookery
-from sip.certificates import Authority
 
 DEBIAN_DEFAULT = Path("/usr/share/ejabberd/ejabberd.yml.example")
 

@@ -19,10 +19,21 @@ route add default dev lo src 192.0.2.1
 """
 #: Set inside the namespaces, where every user appears as root.
 REAL_UID = "TEST_REAL_UID"
+NOBODY = 65534
 
 
 def real_uid() -> int:
     return int(os.environ.get(REAL_UID, os.getuid()))
+
+
+def unprivileged(directory: Path) -> list[str]:
+    """Returns the command prefix for a program that refuses to run as root, and gives its user the directory."""
+    if os.getuid() != 0:
+        return []
+    if REAL_UID in os.environ:
+        return ["unshare", f"--map-user={NOBODY}", f"--map-group={NOBODY}"]
+    os.chown(directory, NOBODY, NOBODY)
+    return ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
 
 
 def require_support() -> None:

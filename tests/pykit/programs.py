@@ -61,6 +61,13 @@ def postgres_directory() -> Path:
     raise Missing(f"PostgreSQL is missing: initdb is not on the PATH or in {DEBIAN_POSTGRES}; see TEST_POSTGRES")
 
 
+def ejabberd_libraries(version: str = "") -> Path:
+    """Returns the directory with the Erlang applications of Debian's ejabberd."""
+    for application in Path("/usr/lib").glob(f"*/ejabberd-{version}*"):
+        return application.parent
+    raise Missing(f"ejabberd is missing: there is no /usr/lib/*/ejabberd-{version}*")
+
+
 def _executable(path: Path, variable: str) -> Path:
     if not (path.is_file() and os.access(path, os.X_OK)):
         raise Missing(f"{path} is not an executable file; check the variable {variable}")

@@ -7,9 +7,9 @@ import unittest
 from pathlib import Path
 from typing import ClassVar, TypeVar
 
-from certificates import Authority
 from kamailio import Kamailio
 from phones import Phone
+from pykit.certificates import Authority
 from servers import SIP_DOMAIN, XMPP_DOMAIN, ProxySettings, Rookery
 from user_agent import UserAgent
 from xmpp import XmppUser

@@ -5,7 +5,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from certificates import Authority, Identity
+from pykit.certificates import Authority, Identity
 from pykit.ports import free_port
 from pykit.processes import Process
 from servers import Rookery

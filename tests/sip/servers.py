@@ -5,7 +5,7 @@ import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
-from certificates import Authority
+from pykit.certificates import Authority
 from pykit.ports import free_port
 from pykit.processes import Process, is_listening
 from pykit.programs import redis_server, rookery

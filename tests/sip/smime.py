@@ -1,6 +1,6 @@
 """Creates and opens the S/MIME objects of RFC 3923 with `openssl cms`."""
 
-from certificates import Authority, openssl
+from pykit.certificates import Authority, openssl
 
 # The signature covers the line ends, the trailing blanks, and characters that XML must escape.
 CONTENT = (

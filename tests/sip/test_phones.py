@@ -1,9 +1,9 @@
 """Chat and presence with baresip and linphone, which are registered at Kamailio."""
 
-from certificates import Authority
 from fixture import GatewayTest
 from kamailio import Kamailio
 from phones import Baresip, Linphone
+from pykit.certificates import Authority
 from pykit.processes import until
 from servers import SIP_DOMAIN, ProxySettings, Rookery
 
