@@ -44,6 +44,8 @@ class Process:
     """A program with a directory of its own, which holds its configuration and its output."""
 
     stop_signal = signal.SIGTERM
+    #: Limits `run` and `attempt`.
+    command_timeout: float | None = None
 
     def __init__(self, parent: Path | None = None):
         self.directory = Path(tempfile.mkdtemp(prefix=f"{type(self).__name__.lower()}-", dir=parent))
@@ -73,16 +75,14 @@ class Process:
                 **self.spawn_options,
             )
 
-    def attempt(
-        self, *command: str | Path, stdin: str = "", timeout: float | None = None
-    ) -> subprocess.CompletedProcess[str]:
+    def attempt(self, *command: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs another command in the directory, and returns its result, whatever its exit code is."""
-        options: dict[str, Any] = {"cwd": self.directory, "env": os.environ | self.environment, "timeout": timeout}
-        return subprocess.run(command, input=stdin, capture_output=True, encoding="utf-8", **options)
+        options: dict[str, Any] = {"cwd": self.directory, "env": os.environ | self.environment, "encoding": "utf-8"}
+        return subprocess.run(command, input=stdin, capture_output=True, timeout=self.command_timeout, **options)
 
-    def run(self, *command: str | Path, stdin: str = "", timeout: float | None = None) -> str:
+    def run(self, *command: str | Path, stdin: str = "") -> str:
         """Runs a command that must succeed, and returns its standard output."""
-        done = self.attempt(*command, stdin=stdin, timeout=timeout)
+        done = self.attempt(*command, stdin=stdin)
         if done.returncode != 0:
             raise AssertionError(f"{command} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done.stdout

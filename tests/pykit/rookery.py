@@ -59,9 +59,9 @@ class Rookery(Server):
         except OSError:
             return False
 
-    def ctl(self, *arguments: str | Path, stdin: str = "", timeout: float | None = None) -> str:
+    def ctl(self, *arguments: str | Path, stdin: str = "") -> str:
         """Runs a subcommand that must succeed. For one that may fail, pass `command_line(…)` to `attempt`."""
-        return self.run(*self.command_line(*arguments), stdin=stdin, timeout=timeout)
+        return self.run(*self.command_line(*arguments), stdin=stdin)
 
     def add_accounts(self, jids: Iterable[str], password: str = PASSWORD) -> None:
         if lines := "".join(f"{jid} {password}\n" for jid in jids):
