@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from clients.stream import PASSWORD, PORT, Endpoint
+from clients.endpoint import PASSWORD, PORT, Endpoint
 from cluster.api import Api, Object, apply, secret
 from cluster.pki import Authority, KeyPair
 from cluster.stores import Store

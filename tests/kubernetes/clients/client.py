@@ -1,130 +1,119 @@
 """A client that sends numbered messages, reconnects, and resumes its stream (XEP-0198)."""
 
-import asyncio
+import threading
 import time
-from collections import deque
-from dataclasses import dataclass
-from xml.etree.ElementTree import Element
+from contextlib import suppress
+from dataclasses import dataclass, field
+from xml.etree.ElementTree import Element, fromstring
 
+from pykit.client import Refused
+from pykit.resumption import ResumableClient, Session
+from pykit.stream import name
+
+from clients.endpoint import PASSWORD, READ_TIMEOUT, Endpoint
 from clients.ledger import Ledger
-from clients.stream import Endpoint, Stream, StreamError, local_name
 
-SM = "xmlns='urn:xmpp:sm:3'"
 SEND_INTERVAL = 0.25
 RECONNECT_DELAY = 0.25
 
 
 @dataclass(frozen=True)
-class Unacknowledged:
-    xml: str
-    message: int | None
+class Shared:
+    """The state that the threads of a load share."""
+
+    endpoint: Endpoint
+    #: Starts each message id, which sets them apart from those of earlier loads.
+    prefix: str
+    ledger: Ledger
+    ledger_lock: threading.Lock = field(default_factory=threading.Lock)
+    stop: threading.Event = field(default_factory=threading.Event)
 
 
 class Client:
-    """Logs in as `user<index>`. Message ids start with `prefix`, which sets them apart from those of earlier loads."""
+    """Logs in as `user<index>`."""
 
-    def __init__(self, index: int, recipient: int, endpoint: Endpoint, ledger: Ledger, prefix: str) -> None:
+    def __init__(self, index: int, recipient: int, shared: Shared) -> None:
         self._index = index
-        self._recipient = f"user{recipient}@{endpoint.domain}"
-        self._endpoint = endpoint
-        self._ledger = ledger
-        self._prefix = prefix
-        self._resumption_id: str | None = None
-        self._received = 0
-        self._acknowledged = 0
-        self._unacknowledged: deque[Unacknowledged] = deque()
+        self._recipient = f"user{recipient}@{shared.endpoint.domain}"
+        self._shared = shared
+        self._ledger = shared.ledger
+        self._session: Session | None = None
 
-    async def run(self) -> None:
-        """Runs until it is cancelled, and then ends the session."""
-        while True:
-            stream = None
+    def run(self) -> None:
+        """Runs until the load stops, and then ends the session."""
+        while not self._shared.stop.is_set():
             try:
-                stream = await Stream.log_in(self._endpoint, f"user{self._index}")
-                if not await self._resume(stream):
-                    await self._start_session(stream)
-                await self._exchange(stream)
-            except (OSError, StreamError) as error:
-                self._ledger.tally.disconnects[str(error) or type(error).__name__] += 1
-                if stream:
-                    stream.abort()
-            except asyncio.CancelledError:
-                if stream:
-                    stream.send(f"<a {SM} h='{self._received}'/>")
-                    stream.close()
-                raise
-            await asyncio.sleep(RECONNECT_DELAY)
+                self._connect()
+            except (OSError, Refused) as error:
+                with self._shared.ledger_lock:
+                    self._ledger.tally.disconnects[str(error) or type(error).__name__] += 1
+                self._shared.stop.wait(RECONNECT_DELAY)
 
-    async def _resume(self, stream: Stream) -> bool:
-        if self._resumption_id is None:
+    def _connect(self) -> None:
+        stream = self._shared.endpoint.connect(f"user{self._index}")
+        with stream.socket:
+            try:
+                stream.authenticate(PASSWORD, "PLAIN")
+                if not self._resume(stream):
+                    # The old session's messages are not sent again. Every duplicate is therefore the server's.
+                    stream.bind("load")
+                    self._session = stream.enable(self._acknowledged)
+                    stream.send("<presence/>")
+                self._exchange(stream)
+            finally:
+                self._record(stream.inbox)
+            with suppress(OSError):
+                stream.confirm()
+                stream.close()
+
+    def _resume(self, stream: ResumableClient) -> bool:
+        if self._session is None:
             return False
-        stream.send(f"<resume {SM} previd='{self._resumption_id}' h='{self._received}'/>")
-        answer = await stream.receive()
-        if "h" in answer.attrib:
-            self._acknowledge(int(answer.attrib["h"]))
-        if local_name(answer) != "resumed":
-            self._resumption_id = None
-            self._ledger.tally.failed_resumptions += 1
-            reason = " ".join(local_name(child) for child in answer)
+        try:
+            stream.resume(self._session)
+        except Refused as reason:
+            self._session = None
             now = time.strftime("%H:%M:%S", time.gmtime())
-            self._ledger.tally.anomalies.append(f"user{self._index} could not resume at {now}: {reason}")
+            with self._shared.ledger_lock:
+                self._ledger.tally.failed_resumptions += 1
+                self._ledger.tally.anomalies.append(f"user{self._index} could not resume at {now}: {reason}")
             return False
-        self._ledger.tally.resumed += 1
-        for stanza in self._unacknowledged:
-            stream.send(stanza.xml)
+        with self._shared.ledger_lock:
+            self._ledger.tally.resumed += 1
         return True
 
-    async def _start_session(self, stream: Stream) -> None:
-        await stream.bind("load")
-        stream.send(f"<enable {SM} resume='true'/>")
-        self._resumption_id = (await stream.expect("enabled")).attrib["id"]
-        self._received = self._acknowledged = 0
-        # The old session's messages are not sent again. Every duplicate is therefore the server's.
-        self._unacknowledged.clear()
-        self._send(stream, "<presence/>", None)
+    def _exchange(self, stream: ResumableClient) -> None:
+        next_send = last_read = time.monotonic()
+        while not self._shared.stop.is_set():
+            if stream.close_reason:
+                raise ConnectionError(stream.close_reason)
+            if (now := time.monotonic()) > last_read + READ_TIMEOUT:
+                raise TimeoutError
+            if now >= next_send:
+                with self._shared.ledger_lock:
+                    number = self._ledger.sent(self._index, time.time())
+                attributes = f"type='chat' id='{self._shared.prefix}{number}' to='{self._recipient}'"
+                stream.send(f"<message {attributes}><body>{number}</body></message>")
+                next_send = now + SEND_INTERVAL
+            self._record(stream.inbox)
+            if stream.poll(next_send - now):
+                last_read = time.monotonic()
 
-    async def _exchange(self, stream: Stream) -> None:
-        sender = asyncio.create_task(self._send_messages(stream))
-        try:
-            while True:
-                self._handle(stream, await stream.receive())
-        finally:
-            sender.cancel()
+    def _acknowledged(self, xml: str) -> None:
+        if number := fromstring(xml).findtext("body"):
+            with self._shared.ledger_lock:
+                self._ledger.acknowledged(int(number))
 
-    async def _send_messages(self, stream: Stream) -> None:
-        while True:
-            number = self._ledger.sent(self._index, time.time())
-            attributes = f"type='chat' id='{self._prefix}{number}' to='{self._recipient}'"
-            self._send(stream, f"<message {attributes}><body>{number}</body></message>", number)
-            await asyncio.sleep(SEND_INTERVAL)
-
-    def _send(self, stream: Stream, xml: str, message: int | None) -> None:
-        self._unacknowledged.append(Unacknowledged(xml, message))
-        stream.send(f"{xml}<r {SM}/>")
-
-    def _handle(self, stream: Stream, element: Element) -> None:
-        match local_name(element):
-            case "a":
-                self._acknowledge(int(element.attrib["h"]))
-            case "r":
-                stream.send(f"<a {SM} h='{self._received}'/>")
-            case "message":
-                self._received += 1
-                self._record(element)
-            case "iq" | "presence":
-                self._received += 1
-
-    def _acknowledge(self, count: int) -> None:
-        while self._acknowledged < count:
-            self._acknowledged += 1
-            if (message := self._unacknowledged.popleft().message) is not None:
-                self._ledger.acknowledged(message)
-
-    def _record(self, message: Element) -> None:
-        if not message.get("id", "").startswith(self._prefix):
-            return
-        number = int(message.attrib["id"].removeprefix(self._prefix))
-        if message.get("type") == "error":
-            self._ledger.bounced(number, " ".join(map(local_name, message.iterfind("{jabber:client}error/*"))))
-        else:
-            stanza_id = message.find("{urn:xmpp:sid:0}stanza-id")
-            self._ledger.delivered(number, None if stanza_id is None else stanza_id.get("id"), time.time())
+    def _record(self, inbox: list[Element]) -> None:
+        """Empties the inbox into the ledger."""
+        with self._shared.ledger_lock:
+            for message in inbox:
+                if name(message) != "message" or not message.get("id", "").startswith(self._shared.prefix):
+                    continue
+                number = int(message.attrib["id"].removeprefix(self._shared.prefix))
+                if message.get("type") == "error":
+                    self._ledger.bounced(number, " ".join(map(name, message.iterfind("{jabber:client}error/*"))))
+                else:
+                    stanza_id = message.find("{urn:xmpp:sid:0}stanza-id")
+                    self._ledger.delivered(number, None if stanza_id is None else stanza_id.get("id"), time.time())
+        inbox.clear()

@@ -1,34 +1,29 @@
 """Writes every kind of data that a client can store, and reads it back."""
 
-import asyncio
 import http.client
 import socket
-from collections.abc import AsyncIterator, Coroutine
-from contextlib import asynccontextmanager, closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar
 from urllib.parse import urlsplit
-from xml.etree.ElementTree import Element, tostring
+from xml.etree.ElementTree import Element
 
 from commands import Failure, require
+from pykit import stream
+from pykit.client import MAM, MUC, PUBSUB, Client
 
-from clients.stream import Endpoint, Stream, StreamError, local_name
+from clients.endpoint import Endpoint, time_limit
 
 USERS = ("alice", "bob", "carol")
 HTTPS_PORT = 443
 TIMEOUT = 120
 FILE = b"uploaded text"
 
-MAM = "urn:xmpp:mam:2"
-MUC = "http://jabber.org/protocol/muc"
-PUBSUB = "http://jabber.org/protocol/pubsub"
 UPLOAD = "urn:xmpp:http:upload:0"
 # `{domain}` stands for the server's domain in all XML and addresses of this module.
 ALICE = "alice@{domain}"
 ROOM = "team@conference.{domain}"
 SERVICE = "pubsub.{domain}"
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -106,47 +101,42 @@ RECORDS = (
 
 
 class Session:
-    def __init__(self, stream: Stream, domain: str) -> None:
-        self._stream = stream
-        self._domain = domain
+    def __init__(self, client: Client) -> None:
+        self._client = client
         self.received = ""
         """The XML of all stanzas since the last request began."""
 
     def send(self, xml: str) -> None:
-        self._stream.send(xml.replace("{domain}", self._domain))
+        self._client.send(self._expand(xml))
 
-    async def request(self, kind: str, to: str, payload: str) -> Element:
+    def request(self, kind: str, to: str, payload: str) -> Element:
         """Sends an IQ and returns its answer, which may be an error."""
-        self.received = ""
-        self.send(f"<iq type='{kind}' id='request' to='{to}'>{payload}</iq>")
-        while True:
-            element = await self._receive()
-            if local_name(element) == "iq" and element.get("id") == "request":
-                return element
+        answer = self._client.request(kind, self._expand(payload), self._expand(to))
+        self.received = "".join(map(stream.text, [*self._client.inbox, answer]))
+        self._client.inbox.clear()
+        return answer
 
-    async def perform(self, kind: str, to: str, payload: str) -> Element:
-        answer = await self.request(kind, to, payload)
+    def perform(self, kind: str, to: str, payload: str) -> Element:
+        answer = self.request(kind, to, payload)
         require(answer.get("type") == "result", f"{payload} was refused: {self.received}")
         return answer
 
-    async def sees(self, text: str) -> bool:
+    def sees(self, text: str) -> bool:
         """Whether a stanza with this text has arrived, or arrives before the stream falls silent."""
         try:
             while text not in self.received:
-                await self._receive()
+                self.received += stream.text(self._client.take())
         except TimeoutError:
             return False
         return True
 
-    async def _receive(self) -> Element:
-        element = await self._stream.receive()
-        self.received += tostring(element, encoding="unicode")
-        return element
+    def _expand(self, xml: str) -> str:
+        return xml.replace("{domain}", self._client.host)
 
 
 def write(endpoint: Endpoint, https_address: str) -> str:
     """Stores the data of `USERS`. Returns the link of an uploaded file."""
-    slot = _run(_write(endpoint))
+    slot = _write(endpoint)
     put, get = slot.find(f".//{{{UPLOAD}}}put"), slot.find(f".//{{{UPLOAD}}}get")
     assert put is not None and get is not None
     headers = {header.attrib["name"]: header.text or "" for header in put}
@@ -158,72 +148,59 @@ def write(endpoint: Endpoint, https_address: str) -> str:
 
 def missing(endpoint: Endpoint, https_address: str, link: str) -> list[str]:
     """Names the data of `write` that the server lacks. It consumes the offline message, so it works once."""
-    names = _run(_missing(endpoint))
+    names = _missing(endpoint)
     status, body = _https(endpoint, https_address, link)
     return names if (status, body) == (200, FILE) else [*names, f"uploaded file (status {status})"]
 
 
-async def _write(endpoint: Endpoint) -> Element:
-    async with _session(endpoint, "alice") as alice:
+@time_limit(TIMEOUT)
+def _write(endpoint: Endpoint) -> Element:
+    with _session(endpoint, "alice") as alice:
         alice.send(f"<presence to='{ROOM}/alice'><x xmlns='{MUC}'/></presence>")
-        require(await alice.sees('code="201"'), f"the room was not created: {alice.received}")
+        require(alice.sees('code="201"'), f"the room was not created: {alice.received}")
         for record in RECORDS:
-            await alice.perform("set", record.to, record.write)
+            alice.perform("set", record.to, record.write)
         for content, text in (("subject", "room subject"), ("body", "room text")):
             alice.send(f"<message type='groupchat' to='{ROOM}'><{content}>{text}</{content}></message>")
-            require(await alice.sees(text), f"the room did not reflect the {content}: {alice.received}")
+            require(alice.sees(text), f"the room did not reflect the {content}: {alice.received}")
 
         alice.send("<message type='chat' to='bob@{domain}'><body>offline text</body></message>")
         alice.send("<presence type='subscribe' to='bob@{domain}'/><presence type='subscribe' to='carol@{domain}'/>")
         # Stanzas to one recipient keep their order, so the answer, even an error, follows the writes.
         for contact in ("bob@{domain}", "carol@{domain}"):
-            await alice.request("get", contact, "<ping xmlns='urn:xmpp:ping'/>")
-        async with _session(endpoint, "carol") as carol:
+            alice.request("get", contact, "<ping xmlns='urn:xmpp:ping'/>")
+        with _session(endpoint, "carol") as carol:
             carol.send(f"<presence type='subscribed' to='{ALICE}'/>")
-            await carol.request("get", ALICE, "<ping xmlns='urn:xmpp:ping'/>")
+            carol.request("get", ALICE, "<ping xmlns='urn:xmpp:ping'/>")
 
-        return await alice.perform(
-            "get", "{domain}", f"<request xmlns='{UPLOAD}' filename='a.txt' size='{len(FILE)}'/>"
-        )
+        return alice.perform("get", "{domain}", f"<request xmlns='{UPLOAD}' filename='a.txt' size='{len(FILE)}'/>")
 
 
-async def _missing(endpoint: Endpoint) -> list[str]:
+@time_limit(TIMEOUT)
+def _missing(endpoint: Endpoint) -> list[str]:
     found = {}
-    async with _session(endpoint, "alice") as alice:
+    with _session(endpoint, "alice") as alice:
         for record in RECORDS:
-            answer = await alice.request("get", record.to, record.read)
+            answer = alice.request("get", record.to, record.read)
             found[record.name] = answer.get("type") == "result" and record.expected in alice.received
-        await alice.request("get", ALICE, "<query xmlns='jabber:iq:roster'/>")
+        alice.request("get", ALICE, "<query xmlns='jabber:iq:roster'/>")
         found["presence subscription"] = 'subscription="to"' in alice.received
         for name, to, text in (("archive", ALICE, "offline text"), ("room archive", ROOM, "room text")):
-            await alice.request("set", to, f"<query xmlns='{MAM}'/>")
+            alice.request("set", to, f"<query xmlns='{MAM}'/>")
             found[name] = text in alice.received
         alice.send(f"<presence to='{ROOM}/alice'><x xmlns='{MUC}'/></presence>")
-        found["room subject"] = await alice.sees("room subject")
-    async with _session(endpoint, "bob") as bob:
+        found["room subject"] = alice.sees("room subject")
+    with _session(endpoint, "bob") as bob:
         bob.send("<presence/>")
-        found["offline message"] = await bob.sees("offline text")
-        found["subscription request"] = await bob.sees('type="subscribe"')
+        found["offline message"] = bob.sees("offline text")
+        found["subscription request"] = bob.sees('type="subscribe"')
     return [name for name, is_there in found.items() if not is_there]
 
 
-@asynccontextmanager
-async def _session(endpoint: Endpoint, user: str) -> AsyncIterator[Session]:
-    stream = await Stream.log_in(endpoint, user)
-    try:
-        await stream.bind("drill")
-        yield Session(stream, endpoint.domain)
-    finally:
-        stream.close()
-        # Lets the transport write the end of the stream before the event loop stops.
-        await asyncio.sleep(0.2)
-
-
-def _run(exchange: Coroutine[Any, Any, T]) -> T:
-    try:
-        return asyncio.run(asyncio.wait_for(exchange, TIMEOUT))
-    except (OSError, StreamError) as error:
-        raise Failure(f"a client failed: {error!r}") from None
+@contextmanager
+def _session(endpoint: Endpoint, user: str) -> Iterator[Session]:
+    with endpoint.session(user, "drill") as client:
+        yield Session(client)
 
 
 def _https(

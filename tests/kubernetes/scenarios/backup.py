@@ -4,7 +4,6 @@ import http.client
 from contextlib import closing
 from pathlib import Path
 
-from clients import archive
 from cluster import volumes
 from commands import eventually, require
 from context import Context
@@ -97,7 +96,7 @@ def verify_archives(context: Context, release: Release, acknowledged: dict[int, 
     context.start_load()
     with context.step("read the archives", Expect(pods=pods, available=pods)):
         for recipient, ids in acknowledged.items():
-            missing = ids - archive.message_ids(release.endpoint, f"user{recipient}")
+            missing = ids - release.endpoint.archived_ids(f"user{recipient}")
             require(not missing, f"the archive of user{recipient} lacks {len(missing)} of {len(ids)} messages")
 
 

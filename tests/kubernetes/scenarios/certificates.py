@@ -3,7 +3,7 @@
 import secrets
 import ssl
 
-from clients.stream import PORT
+from clients.endpoint import PORT
 from cluster.pki import Authority, KeyPair
 from commands import eventually, require
 from context import Context

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from clients import user_data
-from clients.stream import PASSWORD
+from clients.endpoint import PASSWORD
 from cluster import volumes
 from commands import eventually, require
 from context import Context

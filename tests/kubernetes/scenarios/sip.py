@@ -1,18 +1,17 @@
 """The SIP gateway behind its Service, with one SIP domain for each transport."""
 
-import asyncio
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from functools import partial
-from xml.etree.ElementTree import tostring
 
 from clients.sip import EXPIRES, TIMEOUT, Dialog, SipProxy
-from clients.stream import Stream
 from cluster.api import ADDRESS
-from commands import POLL_INTERVAL, Failure, eventually, require, run
+from commands import POLL_INTERVAL, eventually, require, run
 from context import Context
+from pykit import stream
+from pykit.client import Client
 from release import HA, NAME, STATEFULSET, Release
 from settings import TOOLS
 from steps import Expect
@@ -28,13 +27,9 @@ EVENT = "Event: presence"
 class XmppSession:
     """A second session of `USER`. Its negative priority leaves the load's messages alone; it gets carbon copies."""
 
-    def __init__(self, runner: asyncio.Runner, release: Release) -> None:
-        self._runner = runner
-        self._received: list[str] = []
-        self.stream = runner.run(Stream.log_in(release.endpoint, USER))
-        runner.run(self.stream.bind("sip"))
-        self.stream.send("<iq type='set' id='carbons'><enable xmlns='urn:xmpp:carbons:2'/></iq>")
-        runner.run(self.stream.expect("iq"))
+    def __init__(self, client: Client) -> None:
+        self.stream = client
+        client.set("<enable xmlns='urn:xmpp:carbons:2'/>")
         self.set_status("online")
         self.expect("presence", "online")
 
@@ -43,15 +38,8 @@ class XmppSession:
 
     def expect(self, *texts: str) -> None:
         """Waits for a stanza that contains all of `texts`."""
-
-        async def receive() -> None:
-            while not any(all(text in stanza for text in texts) for stanza in self._received):
-                self._received.append(tostring(await self.stream.receive(), encoding="unicode"))
-
-        try:
-            self._runner.run(asyncio.wait_for(receive(), TIMEOUT))
-        except TimeoutError:
-            raise Failure(f"{JID} received no stanza with {texts}") from None
+        # The stanza may match later calls too.
+        self.stream.inbox.append(self.stream.take(lambda it: all(text in stream.text(it) for text in texts)))
 
 
 def gateway(context: Context) -> None:
@@ -136,11 +124,5 @@ def _route(context: Context, uri: str) -> tuple[str, int]:
 
 @contextmanager
 def _log_in(release: Release) -> Iterator[XmppSession]:
-    with asyncio.Runner() as runner:
-        session = XmppSession(runner, release)
-        try:
-            yield session
-        finally:
-            session.stream.close()
-            # Lets the transport write the end of the stream.
-            runner.run(asyncio.sleep(0.5))
+    with release.endpoint.session(USER, "sip") as client:
+        yield XmppSession(client)
