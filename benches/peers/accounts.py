@@ -5,8 +5,9 @@ They are written as Prosody keeps them, which ejabberd imports; Rookery gets the
 
 import base64
 import hashlib
-import hmac
 from pathlib import Path
+
+import kit
 
 PASSWORD = "benchmark"
 ITERATIONS = 4096
@@ -36,9 +37,8 @@ class Group:
 def scram_secrets() -> tuple[bytes, bytes, bytes]:
     """Salt, stored key and server key (RFC 5802 section 3). All accounts may share them: nothing here is secret."""
     salt = b"peers"
-    salted = hashlib.pbkdf2_hmac("sha1", PASSWORD.encode(), salt, ITERATIONS)
-    client_key = hmac.digest(salted, b"Client Key", "sha1")
-    return salt, hashlib.sha1(client_key).digest(), hmac.digest(salted, b"Server Key", "sha1")
+    client_key, server_key = kit.scram.keys("sha1", PASSWORD, salt, ITERATIONS)
+    return salt, hashlib.sha1(client_key).digest(), server_key
 
 
 def scram_keys() -> str:

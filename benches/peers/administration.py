@@ -6,7 +6,6 @@ import base64
 import http.client
 import json
 import random
-import signal
 import socket
 import statistics
 import subprocess
@@ -18,9 +17,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import kit
 from nodes import COPY_ACCOUNT
 from postgres import running
-from servers import ArchivingRookery, free_ports, listens
+from servers import ArchivingRookery
 from stores import Postgres
 
 IMPORT_BATCH = 512
@@ -65,23 +65,8 @@ def store_settings(kind: str) -> Iterator[dict[str, str]]:
     if kind == "embedded":
         yield {}
         return
-    with tempfile.TemporaryDirectory() as data:
-        if kind == "postgres":
-            postgres = Postgres(Path(data))
-            process = postgres.process
-            settings = {"store.postgres.url": postgres.url("postgres"), "store.postgres.durability": "restart"}
-        else:
-            (port,) = free_ports(1)
-            command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-            process = subprocess.Popen(command, cwd=data, stdout=subprocess.DEVNULL)
-            settings = {"store.redis.urls": f"redis://127.0.0.1:{port}", "store.redis.durability": "reply"}
-            while not listens(port) and process.poll() is None:
-                time.sleep(0.1)
-        try:
-            yield {"store.kind": kind} | settings
-        finally:
-            process.send_signal(signal.SIGINT)
-            process.wait()
+    with Postgres() if kind == "postgres" else kit.redis.Redis() as store:
+        yield {key: str(value) for key, value in store.rookery_settings().items()}
 
 
 def many_accounts(server: AdministeredRookery, count: int) -> None:

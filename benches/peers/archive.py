@@ -4,11 +4,8 @@
 It takes some minutes, nearly all of them for the messages. `archive.py 50000` makes an archive of 50 000.
 """
 
-import base64
 import json
 import re
-import socket
-import ssl
 import statistics
 import subprocess
 import sys
@@ -16,7 +13,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from accounts import HOST, PASSWORD, Group
+import client
+from accounts import HOST, Group
 from servers import BINARY, ArchivingRookery
 
 #: archive0 writes to archive1, whose archive is asked; archive2 is a rare guest.
@@ -27,52 +25,16 @@ PAGE = 50
 FORM = "<field var='FORM_TYPE' type='hidden'><value>urn:xmpp:mam:2</value></field>"
 
 
-class Client:
-    """A connection with TLS, logged in, that reads stanzas as text."""
+class Client(client.Client):
+    """Reads pages of its archive as text."""
 
-    def __init__(self, port: int, name: str, starttls: bool = False):
-        trust = ssl.create_default_context()
-        trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE
-        trust.set_alpn_protocols(["xmpp-client"])
-        plain = socket.create_connection(("127.0.0.1", port))
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.text = ""
-        if starttls:
-            self.socket = plain
-            self.open()
-            self.ask("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>", "<proceed")
-            self.text = ""
-        self.socket = trust.wrap_socket(plain, server_hostname=HOST)
-        secret = base64.b64encode(f"\0{name}\0{PASSWORD}".encode()).decode()
-        self.open()
-        self.ask(f"<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='PLAIN'>{secret}</auth>", "<success")
-        self.open()
-        self.ask("<iq type='set' id='b'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/></iq>", "</iq>")
-
-    def open(self) -> None:
-        self.ask(
-            f"<stream:stream to='{HOST}' version='1.0' xmlns='jabber:client' "
-            "xmlns:stream='http://etherx.jabber.org/streams'>", "</stream:features>")
-
-    def send(self, text: str) -> None:
-        self.socket.sendall(text.encode())
-
-    def ask(self, text: str, end: str) -> str:
-        """Sends, and gives what came up to `end`."""
-        self.send(text)
-        while end not in self.text:
-            read = self.socket.recv(65536)
-            if not read:
-                raise EOFError(self.text)
-            self.text += read.decode()
-        answer, _, self.text = self.text.partition(end)
-        return answer
+    nagle = False
 
     def query(self, fields: str = "", page: str = "", most: int = PAGE) -> str:
         """Asks for a page, and gives everything that came."""
         form = f"<x xmlns='jabber:x:data' type='submit'>{FORM}{fields}</x>" if fields else ""
         rsm = f"<set xmlns='http://jabber.org/protocol/rsm'><max>{most}</max>{page}</set>"
-        return self.ask(f"<iq type='set' id='q'><query xmlns='urn:xmpp:mam:2'>{form}{rsm}</query></iq>", "</iq>")
+        return self.ask(f"<iq type='set' id='q'><query xmlns='urn:xmpp:mam:2'>{form}{rsm}</query></iq>", b"</iq>").decode()
 
 
 def field(name: str, value: str) -> str:
@@ -115,7 +77,7 @@ def main() -> int:
 
 
 def measure(server: ArchivingRookery, owner: Client) -> None:
-    ends = owner.ask("<iq type='get' id='m'><metadata xmlns='urn:xmpp:mam:2'/></iq>", "</iq>")
+    ends = owner.ask("<iq type='get' id='m'><metadata xmlns='urn:xmpp:mam:2'/></iq>", b"</iq>").decode()
     first, last = re.findall(r"timestamp='([^']+)'", ends)
     rare = owner.query(field("with", GUEST))
     middle = re.findall(r"<result [^>]*id='([0-9a-f]{32})'", rare)[0]

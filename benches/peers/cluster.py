@@ -55,7 +55,7 @@ def compare(server: Cluster, what: str, rate: int, *where: str) -> None:
 
 
 def bench(server: Cluster, first: str, *load: str) -> dict:
-    store = [f"--pid={it.pid}" for it in server.redis.processes]
+    store = server.redis.pid_arguments()
     done = subprocess.run([BINARY, "bench", "chat", *load, *store, *CHAT.arguments(), "--server", first, "--insecure",
                            "--pid", str(server.process.pid), "--seconds", SECONDS, "--json", "-"],
                           check=True, capture_output=True, text=True)

@@ -28,11 +28,6 @@ TAKES = "EnvelopeProxy<A>>::handle"
 class Watched(Rookery):
     """The server under a tool that counts."""
 
-    tool: list[str] = []
-
-    def command(self, plain: bool) -> list[str]:
-        return [*self.tool, *super().command(plain)]
-
 
 def main() -> int:
     for in_flight in [1, 10]:
@@ -60,7 +55,7 @@ def watch(tool: list[str], read, in_flight: int, seconds: int) -> tuple[Counter,
         file = Path(folder) / "counts"
         try:
             server.seed()
-            server.tool = [part.replace("@", str(file)) for part in tool]
+            server.root.prefix = [part.replace("@", str(file)) for part in tool]
             server.start()
             report = subprocess.run(
                 [BINARY, "bench", "chat", "--in-flight", str(in_flight), *GROUP.arguments(),

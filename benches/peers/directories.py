@@ -26,7 +26,7 @@ from login_client import LoginClient
 from nodes import Cluster, ClusterOnPostgres
 from run import conditions, show
 from scenarios import Failed
-from servers import BINARY, ArchivingRookery, CannotStart, Rookery, Server, cpu_seconds
+from servers import BINARY, LAUNCH_ERRORS, ArchivingRookery, Rookery, Server, cpu_seconds
 from slapd import EjabberdOnLdap, Slapd
 from stores import Postgres, replicated_postgres
 from token_issuer import TokenIssuer
@@ -53,7 +53,7 @@ class NodeUsage:
         assert server.process
         pid = server.process.pid
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        self.pids = list(map(int, children)) if isinstance(server, Cluster) else [pid]
+        self.pids = list(map(int, children)) if len(server.nodes) > 1 else [pid]
 
     def cpu_ms(self) -> float:
         """Reads the clocks of clock_getcpuclockid(3), because /proc counts in steps of 10 ms."""
@@ -202,10 +202,7 @@ class GroupLoad:
         return figures | {name: statistics.median(it[name] for it in logins) for name in logins[0]}
 
     def change_group(self, verb: str, *members: str) -> None:
-        command = [str(self.server.binary), "--config", str(self.server.config), "group", verb, HOST, "staff", *members]
-        done = subprocess.run(command, env=os.environ | self.server.environment(False), capture_output=True, text=True)
-        if done.returncode:
-            raise Failed(f"group {verb}: {done.stderr.strip()}")
+        self.server.ask(0, "group", verb, HOST, "staff", *members)
 
     def connect(self, number: int) -> LoginClient:
         return LoginClient(self.ports[number % len(self.ports)], f"user{number}")
@@ -287,7 +284,7 @@ def main() -> int:
             try:
                 getattr(benchmark, part)()
                 print_summary(part, benchmark.results, options.threads)
-            except (CannotStart, Failed, OSError, subprocess.SubprocessError) as error:
+            except (*LAUNCH_ERRORS, Failed, OSError) as error:
                 print(f"! {part} could not be measured: {error}")
                 status = 1
             print(f"{part} took {time.monotonic() - begun:.0f} seconds\n", flush=True)

@@ -26,7 +26,7 @@ from ejabberd_cluster import EjabberdCluster
 from nodes import ClusterOnPostgres
 from run import conditions, show
 from scenarios import Failed, faults
-from servers import BINARY, ArchivingProsody, ArchivingRookery, CannotStart, Rookery, Server
+from servers import BINARY, LAUNCH_ERRORS, ArchivingProsody, ArchivingRookery, Rookery, Server
 from stores import POSTGRES_DURABILITY, Postgres, replicated_postgres
 
 #: In the order of measurement: the vacuuming after a saturated run must not count towards another row.
@@ -111,7 +111,7 @@ class Benchmark:
                 for row, repeat, server in product(rows, range(self.options.repeats), servers):
                     if row in own_rows[server.name]:
                         self.measure_once(server, row, repeat)
-        except (CannotStart, subprocess.SubprocessError) as error:
+        except LAUNCH_ERRORS as error:
             self.notes.append(f"! {', '.join(names)} could not be measured: {error}")
 
     def measure_once(self, server: Server, row: str, repeat: int) -> None:
@@ -152,12 +152,9 @@ class Benchmark:
         options, group = self.options, self.phone_accounts
         pids = {}
         if is_cluster(server.name):
-            assert server.process and self.postgres and self.postgres.standby
-            trees = {
-                "nodes": server.process,
-                "primary": self.postgres.process,
-                "standby": self.postgres.standby.process,
-            }
+            assert server.process and self.postgres
+            primary, standby = self.postgres.child, self.postgres.standbys[0].child
+            trees = {"nodes": server.process, "primary": primary, "standby": standby}
             pids = {name: it.pid for name, it in trees.items()}
         arguments = [*group.arguments(), "--contacts", group.contacts, *server.bench_arguments("starttls")]
         arguments += ["--seconds", options.seconds, "--warm-up", options.warm_up, "--settle", options.settle]

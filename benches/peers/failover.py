@@ -35,13 +35,13 @@ def stall(group: NodeGroup, node: int, fault: str) -> list[float]:
     clients = [Client(group.clients[place], f"user{number}", starttls=True) for number, place in enumerate(places)]
     for client in clients:
         client.socket.settimeout(60)
-        client.ask(f"<presence/><enable {SM}/>", "<enabled")
+        client.ask(f"<presence/><enable {SM}/>", b"<enabled")
 
     def send(number: int, count: int) -> float:
         start = time.monotonic()
         message = f"<message type='chat' to='user{number}@{HOST}'><body>hello</body></message><r {SM}/>"
         sender = clients[SENDERS + number]
-        answer = sender.ask(message, f"h='{count}'")
+        answer = sender.ask(message, f"h='{count}'".encode()).decode()
         if "type='error'" in answer:
             raise SystemExit(f"a message was refused: {answer}")
         return time.monotonic() - start
@@ -49,7 +49,7 @@ def stall(group: NodeGroup, node: int, fault: str) -> list[float]:
     with ThreadPoolExecutor(SENDERS) as pool:
         list(pool.map(send, range(SENDERS), [1] * SENDERS))
         if fault == "frozen":
-            group.nodes[node].send_signal(signal.SIGSTOP)
+            group.nodes[node].child.send_signal(signal.SIGSTOP)
         else:
             cut_off(group, node)
         return list(pool.map(send, range(SENDERS), [2] * SENDERS))
@@ -62,7 +62,7 @@ def overload(group: NodeGroup, seconds: int) -> str:
         group.spawn("sh", "-c", "while :; do :; done")
     generator = group.chat(range(3), range(200), f"--seconds {seconds} --settle 30")
     generator.communicate()
-    logs = "".join(it.read_text() for it in group.directory.glob("node-*.log"))
+    logs = "".join(it.output() for it in group.nodes)
     lost, dead = logs.count("lease lost"), logs.count("node declared dead")
     return f"{lost} leases lost, {dead} nodes declared dead, generator's exit code {generator.returncode}"
 

@@ -4,7 +4,6 @@ thousands of servers once. Run it as root: the peers ask a name server of this s
 """
 
 import asyncio
-import base64
 import logging
 import os
 import sys
@@ -19,6 +18,7 @@ sys.path.append(str(TESTS.parent))
 from names import A, SRV, NameServer, question, wire  # noqa: E402
 from others import NAMES, Ejabberd, Prosody  # noqa: E402
 from peer import Peer, presenting  # noqa: E402
+from pykit import client  # noqa: E402
 from pykit.programs import rookery  # noqa: E402
 from stage import LOOPBACK, PASSWORD, Authority, Rookery, Server  # noqa: E402
 
@@ -27,73 +27,55 @@ MESSAGES = 50_000
 DOMAINS = 10_000
 TICKS = os.sysconf("SC_CLK_TCK")
 
+# Erlang's defaults, not the test kit's single scheduler.
+Ejabberd.flags = ()
 
-class Client:
+
+class Client(client.Client):
     """Somebody who is logged in. He reads no more of what he gets than he has to."""
 
-    async def enter(self, name: str, server: Server) -> "Client":
-        self.jid, self.domain = f"{name}@{server.domain}/bench", server.domain
-        self.reader, self.writer = await asyncio.open_connection("127.0.0.1", server.clients)
-        await self.greet()
-        await self.ask("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>", b"<proceed")
-        context = presenting(server.folder / "certificate.pem", server.folder / "key.pem", is_server=False)
-        await self.writer.start_tls(context)
-        await self.greet()
-        secret = base64.b64encode(f"\0{name}\0{PASSWORD}".encode()).decode()
-        await self.ask(f"<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='PLAIN'>{secret}</auth>", b"<success")
-        await self.greet()
-        await self.ask("<iq type='set' id='bind'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'><resource>bench</resource></bind></iq>",
-                       b"</iq>")
-        self.writer.write(b"<presence/>")
-        return self
+    quick_ack = False
 
-    async def greet(self) -> None:
-        await self.ask(f"<stream:stream to='{self.domain}' version='1.0' xmlns='jabber:client' "
-                       "xmlns:stream='http://etherx.jabber.org/streams'>", b"</stream:features>")
+    def __init__(self, name: str, server: Server):
+        tls = presenting(server.directory / "certificate.pem", server.directory / "key.pem", is_server=False)
+        super().__init__(server.clients, f"{name}@{server.domain}", tls, starttls=True)
+        self.log_in(PASSWORD, "bench", "PLAIN")
+        self.send("<presence/>")
 
-    async def ask(self, text: str, end: bytes) -> None:
-        self.writer.write(text.encode())
-        heard = b""
-        while end not in heard:
-            piece = await self.reader.read(65536)
-            if not piece:
-                raise ConnectionError(heard[-500:])
-            heard += piece
-
-    async def hear(self, messages: int) -> None:
+    def hear(self, messages: int) -> None:
         """Waits until so many messages have come."""
         rest = b""
         while messages:
-            piece = rest + await self.reader.read(65536)
+            piece = rest + self.read_bytes()
             messages -= piece.count(b"</message>")
             rest = piece[-9:] if not piece.endswith(b"</message>") else b""
 
 
 def spent(server: Server) -> float:
     """Processor time, in seconds."""
-    fields = Path(f"/proc/{server.process.pid}/stat").read_text().rpartition(")")[2].split()
+    fields = Path(f"/proc/{server.child.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 def memory(server: Server) -> float:
     """What is resident, in MiB."""
-    pages = int(Path(f"/proc/{server.process.pid}/statm").read_text().split()[1])
+    pages = int(Path(f"/proc/{server.child.pid}/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-async def chat(one: Server, other: Server) -> None:
+def chat(one: Server, other: Server) -> None:
     """From one server to the other, so many messages at a time."""
-    juliet, romeo = await Client().enter("juliet", one), await Client().enter("romeo", other)
-    batch = (f"<message to='{romeo.jid}' type='chat'><body>{'x' * 60}</body></message>" * IN_FLIGHT).encode()
+    juliet, romeo = Client("juliet", one), Client("romeo", other)
+    batch = (f"<message to='{romeo.full_jid}' type='chat'><body>{'x' * 60}</body></message>" * IN_FLIGHT).encode()
 
-    async def exchange(messages: int) -> None:
+    def exchange(messages: int) -> None:
         for _ in range(messages // IN_FLIGHT):
-            juliet.writer.write(batch)
-            await romeo.hear(IN_FLIGHT)
+            juliet.socket.sendall(batch)
+            romeo.hear(IN_FLIGHT)
 
-    await exchange(MESSAGES // 10)
+    exchange(MESSAGES // 10)
     began, before = time.monotonic(), spent(one) + spent(other)
-    await exchange(MESSAGES)
+    exchange(MESSAGES)
     took, cost = time.monotonic() - began, spent(one) + spent(other) - before
     print(f"{type(one).__name__.lower()}: {MESSAGES / took:.0f} messages/s, {1e6 * cost / MESSAGES:.1f} ms of processor time for 1000",
           flush=True)
@@ -111,15 +93,15 @@ class Everybody(NameServer):
 
 async def domains(one: Server, names: Everybody) -> None:
     """A message to somebody in each of many domains."""
-    peer = Peer(presenting(one.folder / "certificate.pem", one.folder / "key.pem", is_server=True))
+    peer = Peer(presenting(one.directory / "certificate.pem", one.directory / "key.pem", is_server=True))
     await peer.listen()
     names.port = peer.port
     names.records["host.many.example"] = [(A, b"\x7f\0\0\1")]
-    juliet = await Client().enter("juliet", one)
+    juliet = Client("juliet", one)
     began, cost, size = time.monotonic(), spent(one), memory(one)
     for first in range(0, DOMAINS, IN_FLIGHT):
         for number in range(first, first + IN_FLIGHT):
-            juliet.writer.write(f"<message to='romeo@{number}.many.example' type='chat'><body>x</body></message>".encode())
+            juliet.send(f"<message to='romeo@{number}.many.example' type='chat'><body>x</body></message>")
         for _ in range(IN_FLIGHT):
             await peer.hear()
     took, cost, size = time.monotonic() - began, spent(one) - cost, memory(one) - size
@@ -137,18 +119,18 @@ async def main() -> None:
             for pair in pairs:
                 for server, person in zip(pair, ("juliet", "romeo"), strict=True):
                     if isinstance(server, Rookery):
-                        server.start([names.address], authority, [person], LOOPBACK + "\nservers = 20000")
+                        server.set_up([names.address], authority, [person], LOOPBACK + "\nservers = 20000")
                     else:
-                        server.start(authority, [person], insists=True)
-                await chat(*pair)
+                        server.set_up(authority, [person], insists=True)
+                chat(*pair)
                 if isinstance(pair[0], Rookery):
                     await domains(pair[0], names)
                 for server in pair:
-                    server.end()
+                    server.kill()
         finally:
             for pair in pairs:
                 for server in pair:
-                    server.end()
+                    server.kill()
             names.close()
 
 

@@ -3,13 +3,13 @@
 import hashlib
 import re
 import selectors
-import socket
 import ssl
 import time
 from collections import Counter
 from collections.abc import Callable
-from xml.etree.ElementTree import Element, XMLPullParser, tostring
+from xml.etree.ElementTree import Element
 
+import kit
 from accounts import HOST
 from login_client import LoginClient
 from scenarios import Failed
@@ -55,32 +55,23 @@ class EventLoop:
             self.poll(left)
 
 
-class PushService:
+class PushService(kit.stream.Stream):
     """A component (XEP-0114) that answers each IQ. It uses no XML parser, to leave the CPUs to the server."""
 
+    quick_ack = False
+
     def __init__(self, loop: EventLoop, port: int):
+        super().__init__(port, timeout=SILENCE_TIMEOUT_SECONDS)
         self.loop, self.input = loop, b""
-        self.socket = socket.create_connection(("127.0.0.1", port), SILENCE_TIMEOUT_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        namespaces = "xmlns='jabber:component:accept' xmlns:stream='http://etherx.jabber.org/streams'"
-        stream_id = self.ask(f"<stream:stream {namespaces} to='{PUSH_DOMAIN}'>", rb" id=['\"](.+?)['\"]")[1]
-        self.ask(f"<handshake>{hashlib.sha1(stream_id + PUSH_SECRET.encode()).hexdigest()}</handshake>", b"<handshake")
-        loop.selector.register(self.socket, selectors.EVENT_READ, self.read)
+        self.open(f"xmlns='jabber:component:accept' to='{PUSH_DOMAIN}'")
+        while self.parser.header is None:
+            self.parser.feed(self.read_bytes())
+        digest = hashlib.sha1((self.parser.header.attrib["id"] + PUSH_SECRET).encode()).hexdigest()
+        self.ask(f"<handshake>{digest}</handshake>", b"<handshake")
+        loop.selector.register(self.socket, selectors.EVENT_READ, self.answer)
 
-    def receive(self) -> None:
-        if not (data := self.socket.recv(65536)):
-            raise Failed(f"the push service was disconnected: {self.input[-300:]!r}")
-        self.input += data
-
-    def ask(self, text: str, pattern: bytes) -> re.Match[bytes]:
-        self.socket.sendall(text.encode())
-        while not (found := re.search(pattern, self.input)):
-            self.receive()
-        return found
-
-    def read(self) -> None:
-        self.receive()
-        complete, _, self.input = self.input.rpartition(b"</iq>")
+    def answer(self) -> None:
+        complete, _, self.input = (self.input + self.read_bytes()).rpartition(b"</iq>")
         if pushes := complete.count(b"<notification"):
             self.loop.count("pushes", pushes)
         result = f"<iq type='result' from='{PUSH_DOMAIN}' to='%s' id='%s'/>".encode()
@@ -96,10 +87,9 @@ class Subscriber:
 
     def __init__(self, loop: EventLoop, port: int, user: str):
         self.loop, self.user = loop, user
-        self.socket = LoginClient(port, user).socket
-        self.parser: XMLPullParser[Element] = XMLPullParser(["start", "end"])
-        self.parser.feed("<stream:stream xmlns:stream='http://etherx.jabber.org/streams'>")
-        self.depth = self.sent = self.acknowledged = self.unanswered = 0
+        self.stream = LoginClient(port, user)
+        self.socket = self.stream.socket
+        self.sent = self.acknowledged = self.unanswered = 0
         self.acknowledged_at = self.delivered_at = 0.0
         self.received: Counter[str] = Counter()
         self.bodies: set[str] = set()
@@ -142,25 +132,21 @@ class Subscriber:
 
     def read(self) -> None:
         try:
-            data = self.socket.recv(65536)
+            self.stream.read()
         except ssl.SSLWantReadError:
             return
-        if not data:
-            raise Failed(f"{self.user} was disconnected")
-        self.parser.feed(data)
-        for event in self.parser.read_events():
-            self.depth += 1 if event[0] == "start" else -1
-            if event[0] == "end" and self.depth == 1 and isinstance(element := event[-1], Element):
-                self.handle(element)
-                element.clear()
-        if not self.depth:
+        while self.stream.inbox:
+            self.handle(self.stream.inbox.pop(0))
+        if self.stream.close_reason:
+            if not self.stream.parser.has_ended:
+                raise Failed(f"{self.user} was disconnected")
             self.loop.selector.unregister(self.socket)
             self.socket.close()
 
     def handle(self, element: Element) -> None:
-        name = element.tag.rpartition("}")[2]
+        name = kit.stream.name(element)
         if name in ("error", "failed") or element.get("type") == "error":
-            raise Failed(f"{self.user} received {tostring(element, 'unicode')}")
+            raise Failed(f"{self.user} received {kit.stream.text(element)}")
         if name in ("message", "presence", "iq"):
             self.received[name] += 1
         if name == "r" and not self.is_closed:
@@ -193,4 +179,4 @@ def log_out(*clients: Subscriber) -> None:
         client.confirm()
         client.write("</stream:stream>")
         client.is_closed = True
-    clients[0].loop.run_until("the streams to close", lambda: not any(it.depth for it in clients))
+    clients[0].loop.run_until("the streams to close", lambda: all(it.stream.close_reason for it in clients))

@@ -1,23 +1,19 @@
 """Rookery and ejabberd on PostgreSQL with a port for a push service, and the bulk creation of their groups."""
 
 import os
-import shlex
-import signal
-import subprocess
 import time
-import urllib.request
 from pathlib import Path
 
 from accounts import HOST
 from ejabberd_cluster import EjabberdCluster
 from group_clients import MESSAGES_NODE, PUSH_DOMAIN, PUSH_NODE, PUSH_SECRET, ROOMS
 from nodes import ClusterOnPostgres
-from servers import free_ports, output, until
+from servers import free_ports
 from stores import Postgres
 
-POSTGRES_SETTINGS = ["shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=none"]
+POSTGRES_SETTINGS = {"shared_preload_libraries": "pg_stat_statements", "pg_stat_statements.track": "none"}
 # Vacuuming, and the full-page writes after a checkpoint, would count against the server that happens to be running.
-POSTGRES_SETTINGS += ["autovacuum=off", "checkpoint_timeout=1h"]
+POSTGRES_SETTINGS |= {"autovacuum": "off", "checkpoint_timeout": "1h"}
 COPY_ROOM = """
 INSERT INTO rookery.entities (host, localpart, credentials)
 SELECT host, localpart || number, credentials FROM rookery.entities, generate_series(1, {copies}) AS number
@@ -48,15 +44,11 @@ EJABBERD_ROOM_OPTIONS = "[{persistent,true},{mam,true},{allow_subscription,true}
 
 def configure(postgres: Postgres) -> None:
     """Restarts the primary with `POSTGRES_SETTINGS`."""
-    assert isinstance(postgres.process.args, list) and postgres.standby
-    postgres.standby.sql("postgres", "ALTER SYSTEM SET wal_retrieve_retry_interval = 200; SELECT pg_reload_conf()")
-    command = [*postgres.process.args, *(f"--{it}" for it in POSTGRES_SETTINGS)]
-    user = Path(command[command.index("-D") + 1]).stat().st_uid
-    postgres.process.send_signal(signal.SIGINT)
-    postgres.process.wait()
-    postgres.process = subprocess.Popen(command, user=user, cwd="/")
-    state = ["psql", "-XAtc", "SELECT sync_state FROM pg_stat_replication", postgres.url("postgres")]
-    until("the standby", lambda: output(state) == "sync")
+    postgres.standbys[0].sql("postgres", "ALTER SYSTEM SET wal_retrieve_retry_interval = 200; SELECT pg_reload_conf()")
+    postgres.shut_down()
+    postgres.settings |= POSTGRES_SETTINGS
+    postgres.start()
+    postgres.wait_for_standbys()
     postgres.sql("postgres", "CREATE EXTENSION pg_stat_statements")
 
 
@@ -78,9 +70,8 @@ class GroupRookery(ClusterOnPostgres):
     name = "Rookery"
 
     def __init__(self, directory: Path, postgres: Postgres, binary: Path, nodes: int):
-        super().__init__(directory, postgres)
-        self.clients, self.peers = self.clients[:nodes], self.peers[:nodes]
-        self.components, self.ops = free_ports(nodes), free_ports(nodes)
+        super().__init__(directory, postgres, nodes)
+        self.components = free_ports(nodes)
         self.use(binary)
         with self.config.open("a") as config:
             config.write(f'[[component]]\nname = "{PUSH_DOMAIN}"\nsecret = "{PUSH_SECRET}"\n')
@@ -88,19 +79,12 @@ class GroupRookery(ClusterOnPostgres):
     def node(self, number: int, plain: bool = False) -> dict[str, str]:
         keys = super().node(number, plain)
         keys["listener.component.address"] = f"127.0.0.1:{self.components[number]}"
-        keys["listener.ops.address"] = f"127.0.0.1:{self.ops[number]}"
+        keys["listener.ops.address"] = self.nodes[number].address("ops")
         return {key: value for key, value in keys.items() if len(self.peers) > 1 or not key.startswith("cluster.")}
-
-    def command(self, plain: bool) -> list[str]:
-        serve = [str(self.binary), "--config", str(self.config), "serve"]
-        nodes = [["env", *map("=".join, self.variables(it).items()), *serve] for it in range(len(self.peers))]
-        # The shell outlives the nodes, so that `stop` waits for them.
-        return ["sh", "-c", " & ".join([*map(shlex.join, nodes), "trap '' TERM; wait"])]
 
     def start(self, plain: bool = False) -> None:
         super().start(plain)
-        if (nodes := len(self.peers)) > 1:
-            until("the voters", lambda: f"{nodes} of {nodes} answer;" in self.ask(0, "raft", "status"))
+        self.wait_for_voters()
 
     def start_seeded(self) -> None:
         self.start()
@@ -124,11 +108,7 @@ class GroupRookery(ClusterOnPostgres):
 
     def metric(self, name: str) -> float:
         """The sum over all nodes and series."""
-        direct, lines = urllib.request.build_opener(urllib.request.ProxyHandler({})), []
-        for port in self.ops:
-            with direct.open(f"http://127.0.0.1:{port}/metrics") as response:
-                lines += response.read().decode().splitlines()
-        return sum(float(it.split()[-1]) for it in lines if it.startswith((name + " ", name + "{")))
+        return sum(node.metric(name) for node in self.nodes)
 
 
 class GroupEjabberd(EjabberdCluster):
@@ -137,8 +117,8 @@ class GroupEjabberd(EjabberdCluster):
     name = "ejabberd"
 
     def __init__(self, directory: Path, postgres: Postgres, rooms: dict[str, list[str]]):
-        super().__init__(directory, postgres)
-        self.nodes, self.components = self.nodes[:1], free_ports(1)
+        super().__init__(directory, postgres, nodes=1)
+        self.components = free_ports(1)
         self.rooms = rooms
 
     def seed(self) -> None:
@@ -151,15 +131,9 @@ class GroupEjabberd(EjabberdCluster):
         statements.append("ANALYZE users, push_session, muc_room_subscribers")
         self.postgres.sql(self.directory.name, ";\n".join(statements))
 
-    def command(self, plain: bool) -> list[str]:
-        command, config = self.node_command(0), self.nodes[0].directory / "ejabberd.yml"
+    def configuration(self, number: int, **words: object) -> str:
         listener = f"port: {self.components[0]}, ip: 127.0.0.1, module: ejabberd_service, password: {PUSH_SECRET}"
-        text = config.read_text().replace("\nlisten:\n", f"\nlisten:\n  - {{{listener}}}\n")
+        text = super().configuration(number).replace("\nlisten:\n", f"\nlisten:\n  - {{{listener}}}\n")
         text = text.replace("\nmodules:\n", "\nmodules:\n  mod_push: {}\n")
         # A large group would overflow the default caches of 1,000 entries with each message.
-        config.write_text(f"{text}cache_size: infinity\nacme: {{auto: false}}\n")
-        return command
-
-    def start(self, plain: bool = False) -> None:
-        super(EjabberdCluster, self).start(plain)
-        until("ejabberd", (self.directory / "joined-0").exists)
+        return f"{text}cache_size: infinity\nacme: {{auto: false}}\n"

@@ -10,7 +10,6 @@ import math
 import resource
 import signal
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -25,7 +24,7 @@ from group_clients import ENABLE_PUSH, EventLoop, PushService, Subscriber, log_o
 from group_servers import GroupEjabberd, GroupRookery, configure, cpu_ms
 from run import conditions, show
 from scenarios import Failed
-from servers import BINARY, CannotStart
+from servers import BINARY, LAUNCH_ERRORS, CannotStart
 from stores import Postgres, replicated_postgres
 
 PARTS = ["rookery", "ejabberd", "logins", "memory"]
@@ -66,9 +65,9 @@ class Load:
         self.server, self.postgres, self.loop = server, server.postgres, EventLoop()
 
     def cpu(self) -> Figures:
-        assert self.server.process and self.postgres.standby
+        assert self.server.process
         own, primary, standby = (
-            cpu_ms(it.pid) for it in [self.server.process, self.postgres.process, self.postgres.standby.process]
+            cpu_ms(it.pid) for it in [self.server.process, self.postgres.child, self.postgres.standbys[0].child]
         )
         return {CPU: own + primary + standby, "of that, server": own, "of that, primary": primary}
 
@@ -205,7 +204,7 @@ class Benchmark:
             with running(server):
                 yield Load(server)
         except (CannotStart, Failed):
-            print((server.directory / "output.log").read_text(errors="replace")[-2000:], file=sys.stderr)
+            print(server.root.output()[-2000:], file=sys.stderr)
             raise
 
     def first_messages(self, load: Load, table: str) -> None:
@@ -362,7 +361,7 @@ def main() -> int:
             begun = time.monotonic()
             try:
                 getattr(benchmark, part)()
-            except (CannotStart, Failed, OSError, subprocess.SubprocessError) as error:
+            except (*LAUNCH_ERRORS, Failed, OSError) as error:
                 failures.append(f"! {part} could not be measured: {error}")
             print(f"{part} took {time.monotonic() - begun:.0f} s\n", flush=True)
     for title, figures in sorted(benchmark.results.items()):

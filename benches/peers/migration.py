@@ -10,7 +10,6 @@ import statistics
 import subprocess
 import tempfile
 import time
-from contextlib import closing
 from pathlib import Path
 
 from accounts import HOST
@@ -81,8 +80,7 @@ def copy_rate(postgres: Postgres, file: Path) -> float:
 
 
 def measure(postgres: Postgres, folder: Path, arguments: argparse.Namespace) -> Figures:
-    postgres.sql("postgres", "CREATE DATABASE rookery")
-    (folder / "rookery.toml").write_text(CONFIG.format(host=HOST, url=postgres.url("rookery")))
+    (folder / "rookery.toml").write_text(CONFIG.format(host=HOST, url=postgres.create("rookery")))
     old = Installation(postgres, arguments.messages, arguments.accounts, arguments.deleted_messages)
     old.create_schema()
     figures: Figures = {}
@@ -128,9 +126,8 @@ def main() -> None:
     for number in range(1, arguments.runs + 1):
         print(f"run {number}: {arguments.messages} messages, {arguments.accounts} accounts, {arguments.source}")
         with (
-            tempfile.TemporaryDirectory(prefix="postgres-") as data,
             tempfile.TemporaryDirectory(prefix="import-", dir=arguments.keep) as folder,
-            closing(Postgres(Path(data), max_wal_size="2GB")) as postgres,
+            Postgres(max_wal_size="2GB") as postgres,
         ):
             runs.append(measure(postgres, Path(folder), arguments))
     if len(runs) > 1:

@@ -1,36 +1,29 @@
 """A cluster of any size on Redis, with archives, whose nodes can be signalled and observed one by one."""
 
-import os
 import subprocess
 import tempfile
-import urllib.request
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from accounts import Group
 from nodes import ArchivingCluster
-from servers import BINARY, EXAMPLE, free_ports, listens, until
+from servers import BINARY, listens, until
 
 
 class NodeGroup(ArchivingCluster):
     def __init__(self, directory: Path, count: int, settings: dict[str, str]):
-        super().__init__(directory, [])
-        ports = free_ports(3 * count)
-        self.clients, self.peers, self.ops = ports[0::3], ports[1::3], ports[2::3]
+        super().__init__(directory, [], count)
         self.settings = settings
-        self.nodes: list[subprocess.Popen[bytes]] = []
         self.children: list[subprocess.Popen[bytes]] = []
 
     def node(self, number: int, plain: bool = False) -> dict[str, str]:
-        return super().node(number, plain) | {"listener.ops.address": f"127.0.0.1:{self.ops[number]}"} | self.settings
+        return super().node(number, plain) | {"listener.ops.address": self.nodes[number].address("ops")} | self.settings
 
-    def add_node(self, group_id: int | None) -> None:
-        number = len(self.nodes)
-        command = [str(BINARY), "--config", str(EXAMPLE), "serve"]
-        with (self.directory / f"node-{number}.log").open("wb") as log:
-            environment = os.environ | self.variables(number)
-            self.nodes.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log, group=group_id))
+    def start_node(self, number: int, group_id: int | None) -> None:
+        # A session of its own would give the node a share of the CPUs that busy processes cannot take.
+        self.nodes[number].spawn_options = {"process_group": 0, "group": group_id}
+        self.nodes[number].start(wait=False)
         until(f"node {number}", lambda: listens(self.clients[number]))
 
     def add_accounts(self, count: int) -> None:
@@ -49,13 +42,6 @@ class NodeGroup(ArchivingCluster):
         options += f" --nodes {','.join(others)}" if others else ""
         return self.spawn(str(BINARY), *f"bench chat --insecure --stream-management --json - {options}".split())
 
-    def metric(self, node: int, name: str) -> float:
-        """The sum of a metric's series."""
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(f"http://127.0.0.1:{self.ops[node]}/metrics") as response:
-            lines = response.read().decode().splitlines()
-        return sum(float(it.split()[-1]) for it in lines if it.startswith((name + " ", name + "{")))
-
 
 @contextmanager
 def running_nodes(count: int, settings: dict[str, str], first_group_id: int | None = None) -> Iterator[NodeGroup]:
@@ -64,12 +50,15 @@ def running_nodes(count: int, settings: dict[str, str], first_group_id: int | No
         group = NodeGroup(Path(folder) / "nodes", count, settings)
         try:
             group.start_store()
+            group.configure(False)
             for number in range(count):
-                group.add_node(first_group_id and first_group_id + number)
-            until("voters", lambda: group.metric(0, 'rookery_raft_members{role="voter"}') == min(count, 5))
+                group.start_node(number, first_group_id and first_group_id + number)
+            until("voters", lambda: group.nodes[0].metric("rookery_raft_members", role="voter") == min(count, 5))
             yield group
         finally:
-            for process in [*reversed(group.children), *group.nodes]:
+            for process in reversed(group.children):
                 process.kill()
                 process.wait()
+            for node in group.nodes:
+                node.kill()
             group.close()

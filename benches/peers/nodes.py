@@ -1,12 +1,10 @@
 """Three nodes of Rookery that are one server, with the store that they share, as the other servers are started."""
 
 import os
-import subprocess
-import time
 from pathlib import Path
 
 from accounts import HOST, Group
-from servers import Rookery, free_ports, listens, until
+from servers import Rookery, free_ports, until
 from stores import Postgres, ReplicatedRedis
 
 NODES = 3
@@ -35,12 +33,13 @@ class Cluster(Rookery):
 
     name = "rookery-nodes"
     counts_redis = True
+    stop_timeout = 120
 
-    def __init__(self, directory, groups):
-        super().__init__(directory, groups)
+    def __init__(self, directory, groups, nodes=NODES):
+        super().__init__(directory, groups, nodes)
         self.redis = ReplicatedRedis(directory)
-        self.clients = free_ports(NODES)
-        self.peers = free_ports(NODES)
+        self.clients = free_ports(nodes)
+        self.peers = free_ports(nodes)
 
     def ports(self) -> list[int]:
         return self.clients
@@ -60,17 +59,6 @@ class Cluster(Rookery):
             "cluster.peers": ",".join(f"127.0.0.1:{port}" for port in self.peers),
         }
 
-    def variables(self, number: int, plain: bool = False) -> dict[str, str]:
-        """What the environment of a node says."""
-        return {f"ROOKERY_{key.upper().replace('.', '_')}": value for key, value in self.node(number, plain).items()}
-
-    def command(self, plain: bool) -> list[str]:
-        nodes = []
-        for number in range(NODES):
-            variables = [f"{name}={value}" for name, value in self.variables(number, plain).items()]
-            nodes.append(" ".join(["env", *variables, str(self.binary), "--config", str(self.config), "serve", "&"]))
-        return ["sh", "-c", " ".join([*nodes, "wait"])]
-
     def store_keys(self) -> dict[str, str]:
         return {"store.kind": "redis", "store.redis.urls": f"redis://127.0.0.1:{self.redis.port}",
                 "store.redis.durability": "wait"}
@@ -85,19 +73,11 @@ class Cluster(Rookery):
     def start_seeded(self) -> None:
         self.start_store()
         super().start_seeded()
-        until("three voters", lambda: f"{NODES} of {NODES} answer;" in self.ask(0, "raft", "status"))
+        self.wait_for_voters()
 
-    def stop(self) -> None:
-        super().stop()
-        # The nodes take a moment longer than the shell that started them.
-        while any(map(listens, self.peers)):
-            time.sleep(0.1)
-
-    def ask(self, number: int, *command: str) -> str:
-        """What a node answers to a command for operators."""
-        done = subprocess.run([self.binary, "--config", self.config, *command], env=os.environ | self.variables(number), check=True,
-                              capture_output=True, text=True)
-        return done.stdout
+    def wait_for_voters(self) -> None:
+        if (count := len(self.nodes)) > 1:
+            until("the voters", lambda: f"{count} of {count} answer;" in self.ask(0, "raft", "status"))
 
     def signal(self, number: int, signal: int) -> None:
         """Sends a signal to one node. The nodes are the shell's children, in order."""
@@ -117,7 +97,7 @@ class Cluster(Rookery):
         first, *others = (f"127.0.0.1:{port}" for port in self.clients)
         arguments = super().bench_arguments(mode)
         arguments[1] = first
-        store = [f"--pid={it.pid}" for it in self.redis.processes if self.counts_redis]
+        store = self.redis.pid_arguments() if self.counts_redis else []
         return [*arguments, "--nodes", ",".join(others), *store]
 
 
@@ -138,11 +118,10 @@ class ArchivingNodes(ArchivingCluster):
 class ClusterOnPostgres(ArchivingCluster):
     """The recommended set-up, in a database named after its directory. `postgres` needs a synchronous standby."""
 
-    def __init__(self, directory: Path, postgres: Postgres):
-        super().__init__(directory, [])
-        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
+    def __init__(self, directory: Path, postgres: Postgres, nodes: int = NODES):
+        super().__init__(directory, [], nodes)
         self.postgres = postgres
-        self.url = postgres.url(directory.name)
+        self.url = postgres.create(directory.name)
 
     def store_keys(self) -> dict[str, str]:
         return {"store.kind": "postgres", "store.postgres.url": self.url, "store.postgres.durability": "failover"}

@@ -17,8 +17,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import kit
 from accounts import Group
 from archive import Client
+from ejabberd_cluster import sql_options
 from servers import BINARY, ArchivingEjabberd, ArchivingRookery, Server, cpu_seconds
 from stores import Postgres
 
@@ -58,8 +60,7 @@ SELECT localpart, lpad(to_hex(sort_key), 16, '0') || lpad(to_hex(salt), 16, '0')
 class RookeryOnPostgres(ArchivingRookery):
     def __init__(self, directory: Path, group: Group, postgres: Postgres):
         super().__init__(directory, [group])
-        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
-        self.url = postgres.url(directory.name)
+        self.url = postgres.create(directory.name)
 
     def keys(self, plain: bool) -> dict[str, str]:
         store = {"store.kind": "postgres", "store.postgres.url": self.url, "store.postgres.durability": "restart"}
@@ -71,17 +72,12 @@ class EjabberdOnPostgres(ArchivingEjabberd):
 
     def __init__(self, directory: Path, group: Group, postgres: Postgres):
         super().__init__(directory, [group])
-        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
-        postgres.sql(directory.name, Path("/usr/share/ejabberd/sql/pg.sql").read_text())
-        self.port = postgres.port
+        postgres.create(directory.name, kit.ejabberd.SCHEMAS / "pg.sql")
+        self.sql_options = sql_options(postgres, directory.name)
 
-    def fill(self, template: str, **words: object) -> Path:
-        file = super().fill(template, **words)
-        text = file.read_text().replace("default: always", "default: always\n    db_type: sql")
-        text = text.replace("mod_offline: {}", "mod_offline: {db_type: sql}")
-        server = f"sql_type: pgsql\nsql_server: 127.0.0.1\nsql_port: {self.port}\n"
-        file.write_text(f"{text}\n{server}sql_database: {self.directory.name}\nsql_username: bench\n")
-        return file
+    def configuration(self, number: int, **words: object) -> str:
+        text = super().configuration(number).replace("default: always", "default: always\n    db_type: sql")
+        return text.replace("mod_offline: {}", "mod_offline: {db_type: sql}") + self.sql_options
 
 
 class TimedClient(Client):
@@ -89,11 +85,15 @@ class TimedClient(Client):
 
     waited_ms = 0.0
 
-    def ask(self, text: str, end: str) -> str:
-        start = time.perf_counter()
-        answer = super().ask(text, end)
-        self.waited_ms += (time.perf_counter() - start) * 1000
-        return answer
+    def send(self, xml: str) -> None:
+        self.waited_until = time.perf_counter()
+        super().send(xml)
+
+    def read_bytes(self) -> bytes:
+        data, now = super().read_bytes(), time.perf_counter()
+        self.waited_ms += (now - self.waited_until) * 1000
+        self.waited_until = now
+        return data
 
     def take_time(self) -> float:
         waited, self.waited_ms = self.waited_ms, 0.0
@@ -116,9 +116,9 @@ def chat(server: Server, postgres: Postgres, table: str, stanza: str, seconds: i
     with running(server) as pid:
         command = [str(BINARY), "bench", "chat", *server.bench_arguments("starttls"), "--json", "-", "--warm-up", "0"]
         command += ["--users", str(CHAT_USERS), "--body", str(BODY_BYTES), "--seconds", str(seconds)]
-        before = cpu_seconds(pid), cpu_seconds(postgres.process.pid)
+        before = cpu_seconds(pid), cpu_seconds(postgres.child.pid)
         report: dict[str, Any] = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
-        used = cpu_seconds(pid) - before[0], cpu_seconds(postgres.process.pid) - before[1]
+        used = cpu_seconds(pid) - before[0], cpu_seconds(postgres.child.pid) - before[1]
     messages = report["balance"]["received"]
     parts = f"SELECT '{table}'::regclass UNION SELECT relid FROM pg_partition_tree('{table}')"
     size = f"SELECT sum(pg_total_relation_size(part)) FROM ({parts}) AS _ (part)"
@@ -159,27 +159,19 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=60, help="duration of each server's chat; 0 skips it")
     parser.add_argument("--rows", type=int, nargs="*", default=[1_000_000, 10_000_000], help="sizes of the archive")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="postgres-") as data, tempfile.TemporaryDirectory() as servers:
-        postgres, folder, users = Postgres(Path(data)), Path(servers), Group("user", CHAT_USERS, 0)
-        try:
-            if arguments.seconds:
-                rookery = RookeryOnPostgres(folder / "rookery", users, postgres)
-                chat(rookery, postgres, "rookery.archive", "payload", arguments.seconds)
-                # Keep the vacuuming of these tables out of the next measurement.
-                postgres.sql("postgres", "DROP DATABASE rookery WITH (FORCE)")
-                chat(
-                    EjabberdOnPostgres(folder / "ejabberd", users, postgres),
-                    postgres,
-                    "archive",
-                    "xml",
-                    arguments.seconds,
-                )
-            paged = RookeryOnPostgres(folder / "pages", Group("user", PAGED_USERS, 0), postgres)
-            paged.seed()
-            for rows in arguments.rows:
-                pages(paged, postgres, rows)
-        finally:
-            postgres.close()
+    with Postgres() as postgres, tempfile.TemporaryDirectory() as servers:
+        folder, users = Path(servers), Group("user", CHAT_USERS, 0)
+        if arguments.seconds:
+            rookery = RookeryOnPostgres(folder / "rookery", users, postgres)
+            chat(rookery, postgres, "rookery.archive", "payload", arguments.seconds)
+            # Keep the vacuuming of these tables out of the next measurement.
+            postgres.sql("postgres", "DROP DATABASE rookery WITH (FORCE)")
+            ejabberd = EjabberdOnPostgres(folder / "ejabberd", users, postgres)
+            chat(ejabberd, postgres, "archive", "xml", arguments.seconds)
+        paged = RookeryOnPostgres(folder / "pages", Group("user", PAGED_USERS, 0), postgres)
+        paged.seed()
+        for rows in arguments.rows:
+            pages(paged, postgres, rows)
 
 
 if __name__ == "__main__":

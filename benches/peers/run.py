@@ -19,7 +19,7 @@ from pathlib import Path
 import scenarios
 from nodes import ArchivingCluster, ArchivingNodes, Cluster
 from scenarios import FULL, QUICK, SCENARIOS, Failed, Length, Scenario
-from servers import (EXAMPLE, ROOT, ArchivingEjabberd, ArchivingProsody, ArchivingRookery, CannotStart, Ejabberd, Prosody, Relay,
+from servers import (EXAMPLE, LAUNCH_ERRORS, ROOT, ArchivingEjabberd, ArchivingProsody, ArchivingRookery, Ejabberd, Prosody, Relay,
                      Rookery, Server, TunedProsody, output)
 
 #: What is measured by default, and against what its cost is held.
@@ -123,7 +123,7 @@ def measure(server: Server, wanted: list[Scenario], length: Length, notes: list[
                 # A peer's delivery faults are a result, not a failure of the benchmark.
                 mark = "! " if isinstance(server, (Rookery, Relay)) else ""
                 notes.append(f"{mark}{server.name}, {scenario.name}: {faults}")
-    except (CannotStart, subprocess.SubprocessError) as error:
+    except LAUNCH_ERRORS as error:
         notes.append(f"! {server.name} could not be measured: {error}")
     finally:
         server.close()

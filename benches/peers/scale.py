@@ -26,12 +26,12 @@ SOURCES = (f"127.0.2.{it}" for it in itertools.count(1))
 
 
 def resident_kib(group: NodeGroup) -> int:
-    statuses = (Path(f"/proc/{it.pid}/status").read_text() for it in group.nodes)
+    statuses = (Path(f"/proc/{it.child.pid}/status").read_text() for it in group.nodes)
     return sum(int(it.partition("VmRSS:")[2].split()[0]) for it in statuses)
 
 
 def cpu_seconds(group: NodeGroup) -> float:
-    stats = (Path(f"/proc/{it.pid}/stat").read_text().split() for it in group.nodes)
+    stats = (Path(f"/proc/{it.child.pid}/stat").read_text().split() for it in group.nodes)
     return sum(int(it[13]) + int(it[14]) for it in stats) / os.sysconf("SC_CLK_TCK")
 
 
@@ -45,7 +45,7 @@ def chatters(group: NodeGroup, per_node: int) -> range:
 
 
 def sessions(group: NodeGroup, nodes: range) -> float:
-    return sum(group.metric(it, "rookery_sessions") for it in nodes)
+    return sum(group.nodes[it].metric("rookery_sessions") for it in nodes)
 
 
 def connect(group: NodeGroup, nodes: range, users: range, expected: Callable[[], int]) -> None:
@@ -89,7 +89,7 @@ def run_load(groups: list[NodeGroup], per_node: int, load: str, span: int) -> No
     """Loads all clusters at once, with one generator for every three nodes. Each generator uses `span` nodes."""
     generators = []
     for group in groups:
-        pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
+        pids = " ".join(f"--pid {it.child.pid}" for it in group.nodes)
         for node in range(0, len(group.nodes), 3):
             users = chatters(group, per_node)[node * CHATTERS : (node + 3) * CHATTERS]
             nodes = range(len(group.nodes))[node // span * span :][:span]

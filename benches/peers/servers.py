@@ -1,39 +1,37 @@
-"""The servers that are compared: how each is started on free ports of loopback, with the same accounts."""
+"""The servers that are compared: their settings and accounts, on top of the test kit's launchers."""
 
 import os
+import shlex
 import shutil
 import signal
-import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
+import kit
 from accounts import HOST, ITERATIONS, Group, scram_keys, write_prosody
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-RELEASE = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
+RELEASE = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).absolute() / "release"
 BINARY = RELEASE / "rookery"
 RELAY = RELEASE / "examples/relay"
 EXAMPLE = ROOT / "deploy/config/rookery.example.toml"
 
-sys.path.append(str(ROOT / "tests"))
-from pykit.ports import free_port  # noqa: E402
+#: The kit reports a failed command with `AssertionError`, and a failed start with `RuntimeError`.
+LAUNCH_ERRORS = (AssertionError, RuntimeError, subprocess.SubprocessError)
+
+listens = kit.processes.is_listening
 
 
-class CannotStart(Exception):
+class CannotStart(RuntimeError):
     """A server that does not come up, and why."""
 
 
 def free_ports(count: int) -> list[int]:
-    return [free_port(udp=True) for _ in range(count)]
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+    return [kit.ports.free_port(udp=True) for _ in range(count)]
 
 
 def until(what: str, is_done: Callable[[], bool], seconds: float = 60) -> None:
@@ -75,14 +73,19 @@ class Server:
     speaks_xmpp = True
     #: Whether it archives what it delivers.
     archives = False
+    launcher = kit.processes.Process
+    stop_timeout = 15
 
-    def __init__(self, directory: Path, groups: list[Group]):
+    def __init__(self, directory: Path, groups: list[Group], nodes: int = 1):
         self.directory = directory
         self.groups = groups
         self.process: subprocess.Popen | None = None
         self.starttls, self.tls = free_ports(2)
         directory.mkdir(parents=True)
         certificate(directory)
+        self.nodes = [self.launcher(directory) for _ in range(nodes)]
+        #: The only node, or the shell that runs all nodes.
+        self.root: kit.processes.Process = self.nodes[0] if nodes == 1 else kit.processes.Process(directory)
 
     def version(self) -> str:
         raise NotImplementedError
@@ -90,34 +93,31 @@ class Server:
     def seed(self) -> None:
         """Makes the accounts; once, before the first start."""
 
-    def command(self, plain: bool) -> list[str]:
-        """What starts it, and stays in the foreground. `plain`: clients will come without TLS."""
-        raise NotImplementedError
+    def configure(self, plain: bool) -> None:
+        """Prepares the nodes for a start. `plain`: clients will come without TLS."""
 
-    def environment(self, plain: bool) -> dict[str, str]:
-        """Variables that it gets."""
-        return {}
+    def launch(self, plain: bool) -> None:
+        self.configure(plain)
+        if self.root in self.nodes:
+            self.root.start(wait=False)
+            return
+        # Under one shell, the nodes form one process tree, and one group for the kernel's scheduler.
+        commands = [["env", "-C", it.directory, *map("=".join, it.environment.items()), *it.command_line()] for it in self.nodes]
+        # The shell outlives the nodes, so that `stop` waits for them.
+        self.root.spawn("sh", "-c", " & ".join([*(shlex.join(map(str, it)) for it in commands), "trap '' TERM; wait"]))
 
     def ports(self) -> list[int]:
         """Where it listens when it is up."""
         return [self.starttls, self.tls]
 
     def start(self, plain: bool = False) -> None:
-        log = open(self.directory / "output.log", "ab")
-        environment = os.environ | self.environment(plain)
         try:
-            self.process = subprocess.Popen(
-                self.command(plain), cwd=self.directory, env=environment, stdin=subprocess.DEVNULL,
-                stdout=log, stderr=log, start_new_session=True)
-        except OSError as error:
+            self.launch(plain)
+            self.process = self.root.child
+            self.root.wait_ready(lambda: all(map(listens, self.ports())), 60)
+        except (OSError, RuntimeError) as error:
+            self.stop()
             raise CannotStart(f"{self.name}: {error}") from error
-        deadline = time.monotonic() + 60
-        while not all(listens(port) for port in self.ports()):
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                tail = (self.directory / "output.log").read_text(errors="replace")[-800:]
-                self.stop()
-                raise CannotStart(f"{self.name} does not come up: {tail}")
-            time.sleep(0.1)
 
     def start_seeded(self) -> None:
         """Starts it for the first time, with its accounts."""
@@ -126,24 +126,16 @@ class Server:
 
     def kill(self) -> None:
         """Skips the graceful stop, for a server whose data is no longer needed."""
-        if self.process is not None and self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
+        self.root.kill()
         self.close()
 
     def stop(self) -> None:
         """Ends this process and its children, which share a session of their own."""
-        if self.process is None:
-            return
-        for ending in [signal.SIGTERM, signal.SIGKILL]:
-            try:
-                os.killpg(self.process.pid, ending)
-            except ProcessLookupError:
-                pass
-            try:
-                self.process.wait(timeout=15)
-                break
-            except subprocess.TimeoutExpired:
-                continue
+        if self.root.is_running():
+            os.killpg(self.root.child.pid, signal.SIGTERM)
+            with suppress(subprocess.TimeoutExpired):
+                self.root.child.wait(self.stop_timeout)
+        self.root.kill()
         self.process = None
 
     def close(self) -> None:
@@ -156,22 +148,27 @@ class Server:
         return ["--server", f"127.0.0.1:{port}", "--mode", mode, "--pid", str(self.process.pid),
                 *([] if mode == "plain" else ["--insecure"])]
 
-    def fill(self, template: str, **words: object) -> Path:
-        """Writes a configuration."""
+    def fill(self, template: str, **words: object) -> str:
+        """Returns a configuration."""
         text = (HERE / template).read_text()
         for word, value in {"directory": self.directory, "starttls": self.starttls, "tls": self.tls, **words}.items():
             text = text.replace(f"@{word.upper()}@", str(value))
-        file = self.directory / template
-        file.write_text(text)
-        return file
+        return text
 
 
 class Rookery(Server):
-    """`rookery.example.toml` as shipped; `environment` has every key that is changed."""
+    """`rookery.example.toml` as shipped; `keys` has every key that is changed."""
 
     name = "rookery"
     binary = BINARY
     config = EXAMPLE
+    nodes: list[kit.rookery.Rookery]
+
+    def launcher(self, parent: Path) -> kit.rookery.Rookery:
+        node = kit.rookery.Rookery(parent, listeners=None, binary=self.binary)
+        # Makes `address` pick free ports.
+        node.ports.clear()
+        return node
 
     def use(self, binary: Path) -> None:
         """Selects a binary, with its own defaults: another version may refuse this one's example configuration."""
@@ -195,21 +192,27 @@ class Rookery(Server):
             **({"listener.c2s.starttls": "off"} if plain else {}),
         }
 
-    def environment(self, plain: bool) -> dict[str, str]:
-        keys = self.keys(plain).items()
-        return {"ROOKERY_" + key.upper().replace(".", "_"): value for key, value in keys}
+    def node(self, number: int, plain: bool = False) -> dict[str, str]:
+        """The `keys` of one node."""
+        return self.keys(plain)
 
-    def command(self, plain: bool) -> list[str]:
-        return [str(self.binary), "--config", str(self.config), "serve"]
+    def configure(self, plain: bool) -> None:
+        for number, node in enumerate(self.nodes):
+            node.binary, node.config, node.environment = self.binary, self.config, {}
+            node.override(self.node(number, plain))
+
+    def ask(self, number: int, *command: str, stdin: str = "") -> str:
+        """What a node answers to a command for operators."""
+        self.configure(False)
+        return self.nodes[number].ctl(*command, stdin=stdin)
 
     def seed(self) -> None:
+        self.configure(False)
         # Accounts keep the count that they were made with; peers have the same.
-        environment = os.environ | self.environment(False) | {"ROOKERY_AUTH_ITERATIONS": str(ITERATIONS)}
+        self.nodes[0].override({"auth.iterations": ITERATIONS})
         for group in self.groups:
-            lines = subprocess.run([self.binary, "bench", "accounts", *group.arguments()], check=True, capture_output=True)
-            subprocess.run(
-                [self.binary, "--config", self.config, "user", "import", "-"], check=True, capture_output=True,
-                input=lines.stdout, env=environment)
+            lines = self.nodes[0].run(self.binary, "bench", "accounts", *group.arguments())
+            self.nodes[0].ctl("user", "import", "-", stdin=lines)
         self.start()
         self.add_rosters()
         self.stop()
@@ -224,8 +227,7 @@ class Rookery(Server):
         """Creates accounts without hashing a password for each. They support only SCRAM-SHA-1 and PLAIN."""
         keys = scram_keys()
         lines = "".join(f"{group.prefix}{number}@{HOST} {keys}\n" for group in groups for number in range(group.count))
-        subprocess.run([self.binary, "--config", self.config, "user", "import", "-"], input=lines, text=True,
-                       env=os.environ | self.environment(False), check=True, stdout=subprocess.DEVNULL)
+        self.ask(0, "user", "import", "-", stdin=lines)
 
     def add_rosters(self) -> None:
         for group in self.groups:
@@ -239,55 +241,46 @@ class Ejabberd(Server):
     """Started without its control script, so that nothing runs as a service and no other node is looked for."""
 
     name = "ejabberd"
-    imports = False
+    launcher = kit.ejabberd.Ejabberd
+    nodes: list[kit.ejabberd.Ejabberd]
+    flags = ["+K", "true", "+P", "250000", "-ejabberd", "log_rotate_count", "0"]
 
     def version(self) -> str:
         return output(["dpkg-query", "-W", "-f", "ejabberd ${Version}", "ejabberd"])
 
-    def environment(self, plain: bool) -> dict[str, str]:
-        return {
-            "EJABBERD_CONFIG_PATH": str(self.directory / "ejabberd.yml"),
-            "EJABBERD_LOG_PATH": str(self.directory / "ejabberd.log"),
-            "EJABBERD_PID_PATH": str(self.directory / "ejabberd.pid"),
-            "ERL_CRASH_DUMP_BYTES": "0",
-            "ERL_MAX_PORTS": "32000",
-            "ERL_LIBS": "/usr/lib/x86_64-linux-gnu",
-            "HOME": str(self.directory),
-        }
-
-    def command(self, plain: bool) -> list[str]:
+    def configuration(self, number: int, **words: object) -> str:
         archive = "  mod_mam:\n    default: always" if self.archives else ""
-        self.fill("ejabberd.yml", archive=archive, room_archive="true" if self.archives else "false")
-        command = ["erl", "+K", "true", "+P", "250000", "-noinput", "-mnesia", "dir", f'"{self.directory}/mnesia"',
-                   "-ejabberd", "log_rotate_count", "0", "-s", "ejabberd"]
-        if self.imports:
-            command += ["-eval", f'prosody2ejabberd:from_dir(<<"{self.directory}/accounts">>), init:stop().']
-        return command
+        return self.fill("ejabberd.yml", archive=archive, room_archive="true" if self.archives else "false", **words)
+
+    def configure(self, plain: bool) -> None:
+        for number, node in enumerate(self.nodes):
+            node.flags = self.flags
+            node.environment |= {"ERL_CRASH_DUMP_BYTES": "0", "ERL_MAX_PORTS": "32000"}
+            node.config.write_text(self.configuration(number))
 
     def seed(self) -> None:
         write_prosody(self.directory / "accounts", self.groups)
-        self.imports = True
-        environment = os.environ | self.environment(False)
-        with open(self.directory / "output.log", "ab") as log:
-            subprocess.run(self.command(False), cwd=self.directory, env=environment, check=True, timeout=120,
-                           stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.imports = False
+        self.configure(False)
+        self.root.on_start.append(f'prosody2ejabberd:from_dir(<<"{self.directory}/accounts">>)')
+        self.root.start()
+        self.root.shut_down(120)
 
 
 class Prosody(Server):
     """As installed."""
 
     name = "prosody"
+    launcher = kit.prosody.Prosody
     tuning = ""
 
     def version(self) -> str:
         return output(["dpkg-query", "-W", "-f", "prosody ${Version}", "prosody"])
 
-    def command(self, plain: bool) -> list[str]:
+    def configure(self, plain: bool) -> None:
         archive = '"mam";' if self.archives else ""
         room_archive = '"muc_mam";' if self.archives else ""
         config = self.fill("prosody.cfg.lua", tuning=self.tuning, archive=archive, room_archive=room_archive)
-        return ["prosody", "-F", "--config", str(config)]
+        self.root.config.write_text(config)
 
     def seed(self) -> None:
         write_prosody(self.directory / "data", self.groups)
@@ -333,9 +326,9 @@ class Relay(Server):
     def ports(self) -> list[int]:
         return [self.tls]
 
-    def command(self, plain: bool) -> list[str]:
-        secured = [] if plain else ["certificate.pem", "key.pem"]
-        return [str(RELAY), f"127.0.0.1:{self.tls}", *secured]
+    def launch(self, plain: bool) -> None:
+        secured = [] if plain else [self.directory / "certificate.pem", self.directory / "key.pem"]
+        self.root.spawn(RELAY, f"127.0.0.1:{self.tls}", *secured)
 
     def bench_arguments(self, mode: str) -> list[str]:
         mode = "plain" if mode == "plain" else "tls"

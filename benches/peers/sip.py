@@ -11,7 +11,6 @@ import re
 import subprocess
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -19,7 +18,7 @@ from pathlib import Path
 
 from accounts import HOST, Group
 from client import Client
-from servers import BINARY, EXAMPLE, Rookery, free_ports
+from servers import EXAMPLE, Rookery, free_ports
 
 SIP_DOMAIN = "sip.example"
 TEXT = "x" * 60
@@ -115,20 +114,16 @@ class Gateway(Rookery):
     def __init__(self, directory: Path, users: int, transport: str):
         super().__init__(directory, [Group("user", users, 0)])
         self.transport = transport
-        # Choose all ports in one call, because two calls can return the same port.
-        self.starttls, self.tls, self.sip_port, self.proxy_port, self.ops_port = free_ports(5)
+        self.sip_port, self.proxy_port = free_ports(2)
+        self.config = directory / "rookery.toml"
+        without_sip = re.sub(r"(?m)^\[sip\]\n(?:(?!\[).*\n)*", "", EXAMPLE.read_text())
+        self.config.write_text(without_sip + SETTINGS.format(gateway=self, domain=SIP_DOMAIN))
 
     def keys(self, plain: bool) -> dict[str, str]:
-        return super().keys(plain) | {"listener.ops.address": f"127.0.0.1:{self.ops_port}"}
-
-    def command(self, plain: bool) -> list[str]:
-        config = self.directory / "rookery.toml"
-        without_sip = re.sub(r"(?m)^\[sip\]\n(?:(?!\[).*\n)*", "", EXAMPLE.read_text())
-        config.write_text(without_sip + SETTINGS.format(gateway=self, domain=SIP_DOMAIN))
-        return [str(BINARY), "--config", str(config), "serve"]
+        return super().keys(plain) | {"listener.ops.address": self.nodes[0].address("ops")}
 
     def ports(self) -> list[int]:
-        return [*super().ports(), self.sip_port, self.ops_port]
+        return [*super().ports(), self.sip_port, self.nodes[0].ports["ops"]]
 
     def read_proc(self, name: str) -> str:
         assert self.process
@@ -141,16 +136,10 @@ class Gateway(Rookery):
     def resident_bytes(self) -> int:
         return int(self.read_proc("statm").split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
-    def metric(self, name: str, *labels: str) -> float:
-        """The sum of the series that have these label values."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.ops_port}/metrics", timeout=TIMEOUT) as response:
-            lines = response.read().decode().splitlines()
-        matching = (it for it in lines if it.startswith(name + "{") and all(f'"{label}"' in it for label in labels))
-        return sum(float(line.split()[-1]) for line in matching)
-
     def wait_for_successes(self, direction: str, method: str, count: int) -> None:
         def is_reached() -> bool:
-            return self.metric("rookery_sip_requests_total", direction, method, "2xx") >= count
+            labels = {"direction": direction, "method": method, "status": "2xx"}
+            return self.nodes[0].metric("rookery_sip_requests_total", **labels) >= count
 
         wait_until(is_reached, f"{count} successful {method} requests")
 
@@ -211,9 +200,7 @@ def receive(client: Client, marker: bytes, count: int) -> None:
     """Reads until `marker` has occurred `count` times."""
     rest = b""
     while count > 0:
-        data = client.socket.recv(65536)
-        if not data:
-            raise ConnectionError("the server closed the connection")
+        data = client.read_bytes()
         count -= (rest + data).count(marker)
         rest = (rest + data)[1 - len(marker) :]
 
@@ -267,7 +254,8 @@ def presence_to_contacts(kind: str, user: int, users: int) -> bytes:
 def report_memory(gateway: Gateway, direction: str, count: int, before: int, settle_seconds: float) -> None:
     """Prints the growth of the resident memory. It includes the roster item of each subscription."""
     time.sleep(settle_seconds)
-    growth, active = gateway.resident_bytes() - before, gateway.metric("rookery_sip_subscriptions", direction)
+    growth = gateway.resident_bytes() - before
+    active = gateway.nodes[0].metric("rookery_sip_subscriptions", direction=direction)
     if active != count:
         raise RuntimeError(f"the server has {active:.0f} of {count} subscriptions")
     title = {"in": "SIP users to XMPP users", "out": "XMPP users to SIP users"}[direction]

@@ -5,8 +5,8 @@ import hashlib
 import subprocess
 from pathlib import Path
 
+import kit
 from accounts import PASSWORD
-from ejabberd_cluster import NO_BUSY_WAIT
 from servers import Ejabberd, Server, output
 
 BASE = "dc=example,dc=org"
@@ -43,7 +43,7 @@ class Slapd(Server):
         return [self.starttls]
 
     def seed(self) -> None:
-        (self.directory / "slapd.conf").write_text(CONFIG)
+        self.root.write("slapd.conf", CONFIG)
         (self.directory / "password").write_text(PASSWORD)
         hashed = base64.b64encode(hashlib.sha1(PASSWORD.encode() + b"salt").digest() + b"salt").decode()
         entries = f"dn: {BASE}\nobjectClass: domain\ndc: example\n" + "".join(
@@ -51,11 +51,10 @@ class Slapd(Server):
             f"mail: {name}@example.org\nuserPassword: {{SSHA}}{hashed}\n"
             for name in ["service", *(f"{group.prefix}{it}" for group in self.groups for it in range(group.count))]
         )
-        command = ["/usr/sbin/slapadd", "-q", "-f", "slapd.conf"]
-        subprocess.run(command, cwd=self.directory, input=entries, text=True, check=True)
+        self.root.run("/usr/sbin/slapadd", "-q", "-f", "slapd.conf", stdin=entries)
 
-    def command(self, plain: bool) -> list[str]:
-        return ["/usr/sbin/slapd", "-d", "0", "-f", "slapd.conf", "-h", self.url]
+    def launch(self, plain: bool) -> None:
+        self.root.spawn("/usr/sbin/slapd", "-d", "0", "-f", "slapd.conf", "-h", self.url)
 
     def completed(self, operation: str) -> int:
         """Counts the operations of one kind, including the bind and search of each earlier call."""
@@ -76,20 +75,17 @@ class EjabberdOnLdap(Ejabberd):
     def __init__(self, directory: Path, slapd: Slapd):
         super().__init__(directory, [])
         self.slapd = slapd
+        self.flags = [*self.flags, *kit.ejabberd.NO_BUSY_WAIT]
 
     def seed(self) -> None:
         """The accounts are in slapd."""
 
-    def command(self, plain: bool) -> list[str]:
-        return [*super().command(plain), *NO_BUSY_WAIT]
-
-    def fill(self, template: str, **words: object) -> Path:
-        file = super().fill(template, **words)
-        text = file.read_text().replace("auth_password_format: scram", "auth_method: ldap\nauth_use_cache: false")
+    def configuration(self, number: int, **words: object) -> str:
+        text = super().configuration(number)
+        text = text.replace("auth_password_format: scram", "auth_method: ldap\nauth_use_cache: false")
         # A connection that overflows the backlog waits a second for TCP's retry.
         text = text.replace("module: ejabberd_c2s", "module: ejabberd_c2s\n    backlog: 1024")
-        file.write_text(
+        return (
             f'{text}\nldap_servers: ["127.0.0.1"]\nldap_port: {self.slapd.starttls}\nldap_base: "{BASE}"\n'
             f'ldap_filter: "(objectClass=person)"\nldap_rootdn: "{SERVICE_DN}"\nldap_password: "{PASSWORD}"\n'
         )
-        return file

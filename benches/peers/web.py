@@ -74,8 +74,8 @@ class Nginx(Server):
         (directory / "files").mkdir()
         (directory / "nginx.conf").write_text(NGINX.replace("@DIRECTORY@", str(directory)).replace("@HTTP@", str(self.http)))
 
-    def command(self, plain: bool) -> list[str]:
-        return ["nginx", "-p", str(self.directory), "-c", str(self.directory / "nginx.conf")]
+    def launch(self, plain: bool) -> None:
+        self.root.spawn("nginx", "-p", self.directory, "-c", self.directory / "nginx.conf")
 
     def ports(self) -> list[int]:
         return [self.http]
