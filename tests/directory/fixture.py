@@ -13,14 +13,15 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar
-from urllib.request import urlopen
 
 from pykit.certificates import Authority
 from pykit.namespaces import use_hosts_file
 from pykit.processes import TIMEOUT, Process
-from pykit.programs import ROOT, rookery
+from pykit.programs import ROOT
+from pykit.rookery import Rookery
+from pykit.stream import name
 
-from directory.client import Client, name
+from directory.user import User
 
 HOST = "example.org"
 SERVICE_PASSWORD = "Service+pass/w0rd"
@@ -69,7 +70,7 @@ class DirectoryTest(unittest.TestCase):
     #: Stands in for /etc/rookery.
     files: ClassVar[Path]
     authority: ClassVar[Authority]
-    server: ClassVar[Process]
+    server: ClassVar[Rookery]
     tls: ClassVar[ssl.SSLContext]
     secrets: ClassVar[set[str]]
 
@@ -95,15 +96,13 @@ class DirectoryTest(unittest.TestCase):
     @classmethod
     def serve(cls, hosts: dict[str, Table]) -> None:
         """Starts the server with these hosts, each with a directory of its own."""
-        config = f'data_dir = "{cls.files}/data"\nlog.level = "trace"\nauth.failures_per_address = 1000\n'
+        config = 'log.level = "trace"\nauth.failures_per_address = 1000\n'
         for host, directory in hosts.items():
             config += f'[[host]]\nname = "{host}"\nauth.directory = "{host}"\n[[directory]]\n'
             config += to_toml({"timeout_seconds": TIMEOUT} | directory | {"name": host})
-        (cls.files / "rookery.toml").write_text(config.replace("/etc/rookery", str(cls.files)))
-        cls.server = cls.process()
-        cls.server.spawn(str(rookery()), "--config", str(cls.files / "rookery.toml"))
-        cls.server.wait_ready(lambda: re.search(r"INFO.* ready ", cls.server.output()) is not None)
-        cls.tls.load_verify_locations(cls.files / "data/tls/ca.pem")
+        config = config.replace("/etc/rookery", str(cls.files))
+        cls.server = cls.enterClassContext(Rookery(cls.files, config, listeners=None))
+        cls.tls.load_verify_locations(cls.server.development_ca)
 
     def tearDown(self) -> None:
         log = self.server.output()
@@ -118,7 +117,9 @@ class DirectoryTest(unittest.TestCase):
                 self.fail(f"the log has {leak}: {next(it for it in log.splitlines() if leak in it)}")
 
     def command(self, *arguments: str, text: str = "", succeeds: bool = True) -> str:
-        return run(rookery(), "--config", self.files / "rookery.toml", *arguments, text=text, succeeds=succeeds)
+        done = self.server.attempt(*self.server.command_line(*arguments), stdin=text)
+        self.assertEqual(done.returncode == 0, succeeds, done)
+        return done.stdout + done.stderr
 
     def check(self, jid: str, secret: str, succeeds: bool = False) -> str:
         """The output of `rookery auth check`."""
@@ -128,12 +129,11 @@ class DirectoryTest(unittest.TestCase):
         return output
 
     def metric(self, series: str) -> float:
-        with urlopen("http://127.0.0.1:9091/metrics", timeout=TIMEOUT) as response:
-            [value] = re.findall(rf"(?m)^rookery_{re.escape(series)} (\S+)", response.read().decode())
+        [value] = re.findall(rf"(?m)^rookery_{re.escape(series)} (\S+)", self.server.metrics())
         return float(value)
 
-    def connect(self, user: str) -> Client:
-        client = Client(user if "@" in user else f"{user}@{HOST}", self.tls, self.secrets)
+    def connect(self, user: str) -> User:
+        client = User(self.server.ports["c2s_tls"], user if "@" in user else f"{user}@{HOST}", self.tls, self.secrets)
         self.addCleanup(client.socket.close)
         return client
 
@@ -141,7 +141,7 @@ class DirectoryTest(unittest.TestCase):
         """The outcome of a PLAIN login."""
         return self.connect(user).plain(password(user) if secret is None else secret)
 
-    def login(self, user: str, secret: str | None = None) -> Client:
+    def login(self, user: str, secret: str | None = None) -> User:
         client = self.connect(user)
         self.assertEqual(client.plain(secret or password(user)), "success", self.server.describe(f"refused {user}"))
         return client
@@ -152,7 +152,7 @@ class DirectoryTest(unittest.TestCase):
             time.sleep(0.1)
         self.assertEqual(found, expected)
 
-    def assert_logged_out(self, client: Client) -> None:
+    def assert_logged_out(self, client: User) -> None:
         """The session ends, and its FAST token is refused."""
         self.assertIn(name(client.receive("error")[0]), ("not-authorized", "reset"))
         self.assertEqual(self.connect(client.jid).fast(client), "credentials-expired")

@@ -8,9 +8,9 @@ from urllib.request import urlopen
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from pykit.certificates import Authority
+from pykit.client import SASL
 from pykit.processes import TIMEOUT, is_listening
 
-from directory.client import SASL
 from directory.fixture import HOST, SERVICE_PASSWORD, DirectoryTest, recipe
 from directory.tokens import encode, hs256
 

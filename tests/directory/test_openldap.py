@@ -86,7 +86,7 @@ class Users(DirectoryTest):
     def test_a_disabled_user_without_a_session_loses_push(self):
         self.ldap.add_users("asleep")
         phone = self.login("asleep")
-        phone.request("set", f"<enable xmlns='urn:xmpp:push:0' jid='{self.witness.full_jid}' node='phone'/>")
+        phone.set(f"<enable xmlns='urn:xmpp:push:0' jid='{self.witness.full_jid}' node='phone'/>")
         phone.close()
         self.witness.message(phone.jid, "wake up")
         push = self.witness.receive("iq", "urn:xmpp:push:0")
@@ -127,7 +127,7 @@ class Users(DirectoryTest):
     def test_a_reused_name_gets_the_account_only_from_an_operator(self):
         self.ldap.add_users("reused")
         first = self.login("reused")
-        first.request("set", "<query xmlns='jabber:iq:roster'><item jid='friend@example.org'/></query>")
+        first.set("<query xmlns='jabber:iq:roster'><item jid='friend@example.org'/></query>")
         self.ldap.delete(person("reused"))
         self.ldap.add_users("reused")
         self.assert_logged_out(first)
@@ -142,7 +142,7 @@ class Users(DirectoryTest):
         self.witness.receive("message", "nobody@", "service-unavailable")
         self.eventually(lambda: "newcomer" in self.command("user", "list", HOST))
         client = self.login("newcomer")
-        self.eventually(client.archive, ["welcome"])
+        self.eventually(client.archived_bodies, ["welcome"])
 
     def test_the_vcard_follows_the_entry(self):
         self.ldap.add_users("card")

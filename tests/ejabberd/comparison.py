@@ -5,19 +5,18 @@ A step's outcome is a list of lines, such as `bob: <message …/>` and `api: 200
 
 import difflib
 import re
-import tempfile
 import time
 import unittest
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, ClassVar
 
-from pykit.processes import POLL_INTERVAL, TIMEOUT
+from pykit.processes import POLL_INTERVAL, TIMEOUT, wait_for
 
-from ejabberd.client import Client
 from ejabberd.normalise import MUCSUB, NODES, Normaliser, api_answer, is_compared
 from ejabberd.servers import HOST, PASSWORD, ROOM, SERVICE, Answer, Ejabberd, Rookery, Server
+from ejabberd.user import User
 
 MUC = "http://jabber.org/protocol/muc"
 #: A test that has failed continues, to list its other differences.
@@ -33,13 +32,6 @@ class Only:
 
 
 SAME = Only()
-
-
-def wait_for(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(POLL_INTERVAL)
 
 
 def _without(lines: list[str], patterns: Sequence[str], server: str) -> list[str]:
@@ -59,15 +51,16 @@ class Side:
 
     def __init__(self, server: Server):
         self.server = server
-        self.clients: dict[str, Client] = {}
+        self.clients: dict[str, User] = {}
         self.normaliser = Normaliser()
 
     def login(self, client: str) -> None:
-        self.clients[client] = Client(self.server, *client.split("/"))
+        self.clients[client] = User(self.server, *client.split("/"))
         self.send(client, "<presence/>")
 
     def logout(self, client: str) -> None:
-        self.clients.pop(client).close()
+        with suppress(ConnectionError):
+            self.clients.pop(client).close()
         user, _, resource = client.partition("/")
         wait_for(lambda: (resource or "phone") not in self.server.result("user_resources", user=user, host=HOST))
 
@@ -106,11 +99,7 @@ class Comparison(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.servers = Ejabberd(directory), Rookery(directory)
-        for server in cls.servers:
-            cls.addClassCleanup(server.kill)
-            server.start()
+        cls.servers = cls.enterClassContext(Ejabberd()), cls.enterClassContext(Rookery())
 
     def setUp(self) -> None:
         self.sides = [Side(it) for it in self.servers]

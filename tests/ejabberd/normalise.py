@@ -5,7 +5,7 @@ import re
 from typing import Any
 from xml.etree.ElementTree import Element
 
-from directory.client import name
+from pykit.stream import name
 
 from ejabberd.servers import HOST, ROOM, SERVICE, Answer
 

@@ -1,9 +1,10 @@
 """Version 0 of the HTTP API: each command's results, errors and effects on clients."""
 
+from pykit.processes import wait_for
 from xmpp_backends.base import UserExists, UserNotFound
 from xmpp_backends.ejabberd_rest import EjabberdRestBackend
 
-from ejabberd.comparison import SAME, Comparison, Only, wait_for
+from ejabberd.comparison import SAME, Comparison, Only
 from ejabberd.normalise import NODES
 from ejabberd.servers import ADMIN, HOST, PASSWORD, ROOM, SERVICE, basic
 
@@ -316,7 +317,8 @@ class Api(Comparison):
                 self.drive_with_library(side)
 
     def drive_with_library(self, side):
-        backend = EjabberdRestBackend(f"http://127.0.0.1:{side.server.api_port}/api/", ADMIN, side.server.api_password)
+        port = side.server.ports[side.server.api_listener]
+        backend = EjabberdRestBackend(f"http://127.0.0.1:{port}/api/", ADMIN, side.server.api_password)
         self.assertGreaterEqual(backend.api_version, (23, 1))
         self.assertEqual(backend.all_domains(), [HOST])
         # On Rookery, the library logs that `set_last` is missing, and continues.

@@ -4,11 +4,11 @@ The expected answers follow mod_http_api, mod_admin_extra, mod_muc_admin and eja
 August 2026.
 """
 
-import tempfile
 import unittest
-from pathlib import Path
 
-from ejabberd.comparison import Side, wait_for
+from pykit.processes import wait_for
+
+from ejabberd.comparison import Side
 from ejabberd.normalise import NODES
 from ejabberd.servers import HOST, PASSWORD, ROOM, SERVICE, Rookery
 
@@ -20,9 +20,7 @@ MESSAGES = [f"{NODES}messages"]
 class Versions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.server = Rookery(Path(cls.enterClassContext(tempfile.TemporaryDirectory())))
-        cls.addClassCleanup(cls.server.kill)
-        cls.server.start(default_version=3)
+        cls.server = cls.enterClassContext(Rookery(default_version=3))
 
     def setUp(self):
         self.side = Side(self.server)

@@ -7,8 +7,9 @@ from typing import Any
 from xml.etree.ElementTree import Element
 
 import scenario as s
-from client import MUC, PUBSUB, Client, Refused
+from pykit.client import MUC, PUBSUB, Refused
 from servers import HOST, Server
+from user import User
 
 #: By topic, and then by account, room or node.
 Answers = dict[str, dict[str, Any]]
@@ -35,7 +36,7 @@ def _message(message: Element, delayed: Element) -> dict[str, object]:
     }
 
 
-def archive(user: Client, to: str = "", **filters: str) -> list[dict[str, object]]:
+def archive(user: User, to: str = "", **filters: str) -> list[dict[str, object]]:
     return [
         _message(message, result[0]) | {"archive id": result.get("id")}
         for result in user.archive(to, **filters)
@@ -43,36 +44,36 @@ def archive(user: Client, to: str = "", **filters: str) -> list[dict[str, object
     ]
 
 
-def roster(user: Client) -> object:
+def roster(user: User) -> object:
     return {
         it.get("jid"): (it.get("name"), it.get("subscription", "none"), it.get("ask"), {group.text for group in it})
         for it in user.get("<query xmlns='jabber:iq:roster'/>")[0]
     }
 
 
-def items(user: Client, owner: str, node: str) -> object:
+def items(user: User, owner: str, node: str) -> object:
     answer = user.get(f"<pubsub xmlns='{PUBSUB}'><items node='{node}'/></pubsub>", owner)
     return {it.get("id"): _payloads(it) for it in answer.findall(".//{*}item")}
 
 
-def _preferences(user: Client) -> object:
+def _preferences(user: User) -> object:
     answer = user.get("<prefs xmlns='urn:xmpp:mam:2'/>")[0]
     return answer.get("default"), {(group.tag, jid.text) for group in answer for jid in group}
 
 
-def _vcard(user: Client) -> object:
+def _vcard(user: User) -> object:
     return user.get("<vCard xmlns='vcard-temp'/>").findtext(".//{*}FN") or REFUSED
 
 
-def _private_xml(user: Client) -> object:
+def _private_xml(user: User) -> object:
     return _payloads(user.get("<query xmlns='jabber:iq:private'><data xmlns='urn:example:data'/></query>"))
 
 
-def _privacy_list(user: Client) -> object:
+def _privacy_list(user: User) -> object:
     return tree(user.get("<query xmlns='jabber:iq:privacy'><list name='quiet'/></query>")[0])
 
 
-def _room(owner: Client, room: str) -> object:
+def _room(owner: User, room: str) -> object:
     info = owner.get("<query xmlns='http://jabber.org/protocol/disco#info'/>", room)[0]
     lists = {
         kind: {it.get("jid") for it in owner.get(f"<query xmlns='{MUC}#admin'>{item}</query>", room)[0]}
@@ -87,7 +88,7 @@ def _room(owner: Client, room: str) -> object:
     }
 
 
-def _pending(user: Client) -> tuple[object, object]:
+def _pending(user: User) -> tuple[object, object]:
     """Takes the offline messages, and lists the subscription requests."""
     user.go_online()
     # A server may send them after the presence, but not after a later message.
@@ -108,7 +109,7 @@ def _attempt(question: Callable[..., object], *arguments: object) -> object:
         return REFUSED
 
 
-QUESTIONS: dict[str, Callable[[Client], object]] = {
+QUESTIONS: dict[str, Callable[[User], object]] = {
     "login": lambda user: (user.jid.casefold(), user.host == HOST and user.salt),
     "roster": roster,
     "vcard": _vcard,
@@ -124,7 +125,7 @@ def ask(server: Server) -> Answers:
     """This consumes the offline messages."""
     answers: Answers = defaultdict(dict)
     for jid in ACCOUNTS:
-        with Client(server, jid, s.password(jid)) as user:
+        with User(server, jid, s.password(jid)) as user:
             answers["offline"][jid], answers["requests"][jid] = _pending(user)
             for topic, question in QUESTIONS.items():
                 answers[topic][jid] = _attempt(question, user)
@@ -132,8 +133,8 @@ def ask(server: Server) -> Answers:
                 answers["PEP" if owner == s.ALICE else "pubsub"][f"{node} for {jid}"] = _attempt(
                     items, user, owner, node
                 )
-    with Client(server, s.ALICE) as alice:
+    with User(server, s.ALICE) as alice:
         answers["rooms"] = {room: _attempt(_room, alice, room) for room in s.ROOMS}
-    with Client(server, s.STRANGER) as stranger:
+    with User(server, s.STRANGER) as stranger:
         answers["archive for outsiders"] = {s.ANONYMOUS_ROOM: _attempt(archive, stranger, s.ANONYMOUS_ROOM)}
     return dict(answers)

@@ -8,14 +8,13 @@ HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parent))
 
-from ejabberd.servers import erlang_libraries  # noqa: E402
-from pykit.programs import postgres_directory  # noqa: E402
+from pykit.programs import ejabberd_libraries, postgres_directory  # noqa: E402
 from pykit.runner import Suite, main  # noqa: E402
 
 SUITE = Suite(
     HERE,
     programs=["erl", "openssl", "prosody", "prosody-migrator"],
-    checks=[erlang_libraries, postgres_directory],
+    checks=[lambda: ejabberd_libraries("23.01"), postgres_directory],
     jobs=3,
     slow_classes=["test_ejabberd.NewSchemaToCluster", "test_ejabberd.Mnesia"],
     private_network=True,

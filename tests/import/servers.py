@@ -1,38 +1,23 @@
 """The old servers, Rookery and PostgreSQL. Each ends with the test class that created it."""
 
-import json
-import subprocess
 import tempfile
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 from unittest import TestCase
 from urllib.parse import urlsplit
 
-from ejabberd.servers import START_TIMEOUT, erlang_libraries
-from pykit.ports import free_port
-from pykit.processes import TIMEOUT, Process, is_listening
-from pykit.programs import find, postgres_directory, rookery
+from pykit import ejabberd, postgres, prosody, rookery, server
+from pykit.namespaces import unprivileged
+from pykit.programs import find
 
 #: The old servers keep SCRAM-SHA-1 keys for the first host, and plain passwords for the second.
 HOST, PLAIN_HOST = HOSTS = "one.test", "two.test"
-#: PostgreSQL and Prosody refuse to run as root, which is the only user in the suite's namespace.
-UNPRIVILEGED = ("unshare", "--map-user=65534", "--map-group=65534")
+COMMAND_TIMEOUT = 120
 
 EJABBERD = """
 hosts: [one.test, two.test]
-loglevel: warning
-acme: {auto: false}
 s2s_access: none
 registration_timeout: infinity
-listen:
-  - {port: CLIENT_PORT, ip: 127.0.0.1, module: ejabberd_c2s}
-  - port: HTTP_PORT
-    ip: 127.0.0.1
-    module: ejabberd_http
-    request_handlers: {/api: mod_http_api, /attachments: mod_http_upload}
-api_permissions:
-  tests: {from: mod_http_api, who: all, what: "*"}
 host_config:
   one.test: {auth_password_format: scram, sql_database: FIRST_DATABASE}
   two.test: {auth_password_format: SECOND_FORMAT, sql_database: SECOND_DATABASE}
@@ -59,19 +44,8 @@ modules:
   mod_vcard: {}
 """
 
-EJABBERD_SQL = """
-auth_method: sql
-default_db: sql
-sql_type: pgsql
-sql_server: 127.0.0.1
-sql_username: test
-sql_pool_size: 1
-"""
-
 PROSODY = """
-data_path = "data"; certificates = "."; log = { warn = "*console" }
 admins = { "alice@one.test" }
-interfaces = { "127.0.0.1" }; http_interfaces = { "127.0.0.1" }; https_ports = {}
 modules_enabled = { "blocklist"; "disco"; "mam"; "pep"; "ping"; "private"; "register"; "roster"; "saslauth"; VCARD }
 modules_disabled = { "s2s" }
 c2s_require_encryption = false; allow_registration = true; default_iteration_count = 4096
@@ -94,99 +68,59 @@ xml { type = "xep0227"; hosts = hosts }
 """
 
 ROOKERY = """
-data_dir = "data"
-host = [{{ name = "one.test", privacy_lists = true }}, {{ name = "two.test", privacy_lists = true }}]
+host = [{ name = "one.test", privacy_lists = true }, { name = "two.test", privacy_lists = true }]
 auth.iterations = 4096
-{settings}
-[listener]
-c2s = {{ address = ["127.0.0.1:{client_port}"], starttls = "optional" }}
-http = {{ address = ["127.0.0.1:{http_port}"], url = "https://chat.one.test" }}
-c2s_tls.address = []
-relay.address = []
-ops.address = []
+listener.c2s.starttls = "optional"
+listener.http.url = "https://chat.one.test"
 """
 
 
-class Program(Process):
-    def __init__(self, owner: type[TestCase]):
-        super().__init__(Path(owner.enterClassContext(tempfile.TemporaryDirectory())))
-        owner.addClassCleanup(self.kill)
+class Server(server.Server):
+    command_timeout: float | None = COMMAND_TIMEOUT
 
-    def run(self, *command: str | Path) -> str:
-        """Runs a command in the directory, and returns its output. It must succeed."""
-        done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=START_TIMEOUT)
-        assert done.returncode == 0, f"{command} ended with {done.returncode}:\n{done.stdout}{done.stderr}"
-        return done.stdout
+    def __init__(self, owner: type[TestCase], **options: Any):
+        super().__init__(**options)
+        owner.addClassCleanup(self.close)
 
     def new_directory(self) -> Path:
         return Path(tempfile.mkdtemp(dir=self.directory))
 
-    def shut_down(self) -> None:
-        self.child.terminate()
-        self.child.wait(TIMEOUT)
-        self.kill()
-
-
-class Postgres(Program):
-    def __init__(self, owner: type[TestCase]):
-        super().__init__(owner)
-        self.programs = postgres_directory()
-        self.run(*UNPRIVILEGED, self.programs / "initdb", "--no-sync", "-Utest", "-EUTF8", "--locale=C", "data")
-        self.spawn(*UNPRIVILEGED, str(self.programs / "postgres"), "-D", "data", "-k", "")
-        owner.addClassCleanup(self.run, *UNPRIVILEGED, self.programs / "pg_ctl", "stop", "-Ddata", "-mimmediate")
-        self.wait_ready(lambda: "ready to accept connections" in self.output())
-
-    def create(self, database: str, schema: str = "") -> str:
-        """Creates a database, and returns its URL."""
-        url = f"postgres://test@127.0.0.1/{database}"
-        self.run(self.programs / "createdb", "-h127.0.0.1", "-Utest", database)
-        if schema:
-            self.run(self.programs / "psql", "-X1", "--set=ON_ERROR_STOP=1", "--file", schema, url)
-        return url
-
-    def dump(self, url: str) -> Path:
-        file = self.new_directory() / "dump.sql"
-        self.run(self.programs / "pg_dump", "--file", file, url)
-        return file
-
-
-class Server(Program):
-    def __init__(self, owner: type[TestCase]):
-        super().__init__(owner)
-        self.client_port, self.http_port = free_port(), free_port()
-
-    def http(self, method: str, url: str, body: bytes | None = None, **headers: str) -> tuple[int, str, bytes]:
-        """Sends a request as if the URL's host pointed here. Returns the status, the media type and the body."""
+    def http(self, method: str, url: str, body: bytes | None = None, **headers: str) -> server.Response:
+        """Sends a request as if the URL's host pointed here."""
         parts = urlsplit(url)
-        with closing(HTTPConnection("127.0.0.1", self.http_port, TIMEOUT)) as connection:
-            connection.request(method, parts.path, body, headers | {"Host": parts.netloc})
-            response = connection.getresponse()
-            return response.status, response.headers.get_content_type(), response.read()
+        return self.request("http", method, parts.path, body, headers | {"Host": parts.netloc})
 
 
-class Ejabberd(Server):
+class Postgres(Server, postgres.Postgres):
+    def __init__(self, owner: type[TestCase]):
+        super().__init__(owner)
+        self.start()
+
+
+class Ejabberd(Server, ejabberd.Ejabberd):
     def __init__(
         self,
         owner: type[TestCase],
-        settings: str = "",
+        sql: Postgres | None = None,
         databases: tuple[str, str] = ("old", "old"),
         second_format: str = "plain",
+        **settings: object,
     ):
         super().__init__(owner)
         self.uploads = self.new_directory()
-        macros = {"CLIENT_PORT": self.client_port, "HTTP_PORT": self.http_port, "DOCROOT": str(self.uploads)}
-        macros |= {"FIRST_DATABASE": databases[0], "SECOND_DATABASE": databases[1], "SECOND_FORMAT": second_format}
-        self.config = self.write("ejabberd.yml", f"define_macro: {json.dumps(macros)}{EJABBERD}{settings}")
-        environment = (f"ERL_LIBS={erlang_libraries()}", f"EJABBERD_CONFIG_PATH={self.config}", "EJABBERD_LOG_PATH=log")
-        no_busy_waiting = ("+S", "1", "+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none")
-        application = ("-mnesia", "dir", '"data"', "-s", "ejabberd", "-eval", 'file:write_file(ready, "")')
-        self.spawn("env", *environment, "erl", *no_busy_waiting, "-noinput", *application)
-        self.wait_ready((self.directory / "ready").exists, START_TIMEOUT)
+        macros = {"FIRST_DATABASE": databases[0], "SECOND_DATABASE": databases[1], "SECOND_FORMAT": second_format}
+        handlers = {"/api": "mod_http_api", "/attachments": "mod_http_upload"}
+        settings["define_macro"] = macros | {"DOCROOT": self.uploads}
+        settings["listen"] = [self.listener("c2s"), self.listener("http", request_handlers=handlers)]
+        if sql:
+            settings |= {"auth_method": "sql", "default_db": "sql", "sql_pool_size": 1, **sql.ejabberd_settings()}
+        self.configure(EJABBERD, settings)
+        self.start()
 
     def call(self, command: str, /, **arguments: str | Path) -> None:
-        """Runs a command of `ejabberdctl`."""
-        status, _, body = self.http("POST", f"//{HOST}/api/{command}", json.dumps(arguments, default=str).encode())
-        assert status == 200 and not json.loads(body), self.describe(f"answered {command} with {body!r}")
+        """Runs a command that has no result."""
+        answer = self.ctl(command, **arguments)
+        assert not answer, self.describe(f"answered {command} with {answer!r}")
 
     def dump(self) -> Path:
         self.call("dump", file=self.directory / "dump.txt")
@@ -198,18 +132,16 @@ class Ejabberd(Server):
         return directory
 
 
-class Prosody(Server):
-    def __init__(self, owner: type[TestCase]):
+class Prosody(Server, prosody.Prosody):
+    def __init__(
+        self,
+        owner: type[TestCase],
+        vcard: str = "vcard_legacy",
+        authentication: str = "internal_plain",
+        **settings: object,
+    ):
         super().__init__(owner)
-        self.data = self.directory / "data"
-        self.data.mkdir()
-
-    def start(self, settings: str = "", vcard: str = "vcard_legacy", authentication: str = "internal_plain") -> None:
-        ports = f"c2s_ports = {{ {self.client_port} }}; http_ports = {{ {self.http_port} }}"
-        choices = f"local VCARD, SECOND_AUTHENTICATION = '{vcard}', '{authentication}'"
-        config = self.write("prosody.cfg.lua", "\n".join([ports, choices, settings, PROSODY]))
-        self.spawn(*UNPRIVILEGED, "prosody", "-F", "--config", config)
-        self.wait_ready(lambda: is_listening(self.client_port))
+        self.configure(f"local VCARD, SECOND_AUTHENTICATION = '{vcard}', '{authentication}'{PROSODY}", settings)
 
     def migrate(self, directory: Path, *arguments: str) -> None:
         """Runs a copy of prosody-migrator, because its directory for XEP-0227 is fixed in its text."""
@@ -218,7 +150,7 @@ class Prosody(Server):
         )
         Path(script).chmod(0o755)
         config = self.write("migrator.cfg.lua", MIGRATOR.replace("DATA", str(self.data)))
-        self.run(*UNPRIVILEGED, script, f"--config={config}", *arguments)
+        self.run(*unprivileged(self.directory), script, f"--config={config}", *arguments)
 
     def xep0227(self) -> Path:
         directory = self.new_directory()
@@ -226,25 +158,15 @@ class Prosody(Server):
         return directory
 
 
-class Rookery(Server):
-    def __init__(self, owner: type[TestCase], settings: str = ""):
-        super().__init__(owner)
-        self.write("rookery.toml", ROOKERY.format(settings=settings, **vars(self)))
+class Rookery(Server, rookery.Rookery):
+    start_timeout = COMMAND_TIMEOUT
 
-    def command(self, *arguments: str | Path) -> str:
-        return self.run(rookery(), *arguments)
-
-    def start(self) -> None:
-        self.spawn(str(rookery()))
-        self.wait_ready(lambda: " ready " in self.output(), START_TIMEOUT)
+    def __init__(self, owner: type[TestCase]):
+        super().__init__(owner, config=ROOKERY, listeners=["c2s", "http"])
 
 
-def cluster(owner: type[TestCase], postgres: Postgres) -> list[Rookery]:
+def cluster(owner: type[TestCase], store: Postgres) -> list[Rookery]:
     """Three nodes that are not started yet."""
-    addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-    shared = f"""
-        store = {{ kind = "postgres", postgres = {{ url = "{postgres.create("rookery")}", durability = "restart" }} }}
-        uploads = {{ directory = "{postgres.new_directory()}", shared = true }}
-        cluster.peers = ["{addresses[0]}"]
-    """
-    return [Rookery(owner, f'{shared}cluster.listen = "{address}"') for address in addresses]
+    store.create("rookery")
+    settings = {**store.rookery_settings("rookery"), "uploads.directory": store.new_directory(), "uploads.shared": True}
+    return rookery.Cluster((Rookery(owner) for _ in range(3)), settings).nodes

@@ -7,9 +7,10 @@ from pathlib import Path
 from unittest import TestCase
 
 import scenario as s
-from directory.client import Client
 from pykit.certificates import Authority
-from servers import HOST, Rookery
+from pykit.client import Client
+from pykit.rookery import Rookery
+from servers import COMMAND_TIMEOUT, HOST
 
 DEBIAN_DEFAULT = Path("/usr/share/ejabberd/ejabberd.yml.example")
 
@@ -72,16 +73,18 @@ modules:
 
 class Configuration(TestCase):
     def setUp(self):
-        self.server = Rookery(type(self))
+        self.server = Rookery(listeners=None)
+        self.addCleanup(self.server.close)
+        self.server.command_timeout = COMMAND_TIMEOUT
         self.authority = Authority(self.server.directory)
         identity = self.authority.issue(HOST)
         self.server.write("server.pem", identity.key.read_text() + identity.certificate.read_text())
 
     def translate(self, yaml):
         """Replaces the server's configuration, checks it, and returns its text."""
-        toml = self.server.command("import", "config", self.server.write("ejabberd.yml", yaml))
+        toml = self.server.ctl("import", "config", self.server.write("ejabberd.yml", yaml))
         self.server.write("rookery.toml", toml.replace("/var/lib/rookery", "data"))
-        self.server.command("check-config")
+        self.server.ctl("check-config")
         return toml
 
     def test_debians_default_serves_a_client(self):
@@ -89,11 +92,10 @@ class Configuration(TestCase):
         # The machine may have no IPv6.
         toml = self.translate(yaml.replace("localhost", HOST).replace('"::"', "127.0.0.1"))
         self.assertIn("modules.mod_mqtt: no counterpart", toml)
-        self.server.command("user", "import", self.server.write("accounts", f"{s.ALICE} password\n"))
+        self.server.add_accounts([s.ALICE], "password")
         self.server.start()
-        client = Client(s.ALICE, ssl.create_default_context(cafile=self.authority.certificate), set())
-        with client.socket:
-            self.assertEqual(client.plain("password"), "success")
+        with Client(5223, s.ALICE, ssl.create_default_context(cafile=self.authority.certificate)) as client:
+            client.log_in_sasl2("PLAIN", b"\0alice\0password")
 
     def test_many_options_pass_the_check(self):
         self.server.write("key.jwk", json.dumps({"kty": "oct", "k": "A" * 44}))

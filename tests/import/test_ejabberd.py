@@ -5,11 +5,12 @@ from unittest import TestCase
 
 import answers
 import scenario as s
-from client import Client, text
-from servers import EJABBERD_SQL, HOSTS, Ejabberd, Postgres, Prosody, cluster
+from pykit.ejabberd import SCHEMAS
+from pykit.stream import text
+from servers import HOSTS, Ejabberd, Postgres, Prosody, cluster
 from test_move import Move
+from user import User
 
-SCHEMAS = "/usr/share/ejabberd/sql"
 #: What ejabberd reads and writes as XEP-0227. The format has no shared groups.
 IN_XEP0227 = ["login", "roster", "requests", "vcard", "private XML", "block list", "privacy list", "offline"]
 SHARED_ROSTERS = [("roster", s.MOBILE), ("roster", s.RETURNER)]
@@ -27,14 +28,14 @@ class FromEjabberd(Move):
         s.enable_push(server)
 
     def test_a_subscriber_gets_a_push_and_the_message(self):
-        with Client(self.new, s.STRANGER) as service, Client(self.nodes[0], s.BOB) as bob:
+        with User(self.new, s.STRANGER) as service, User(self.nodes[0], s.BOB) as bob:
             service.go_online()
             bob.join(s.ANONYMOUS_ROOM, "Fox")
             bob.write(s.ANONYMOUS_ROOM, "wake up", kind="groupchat")
             push = service.receive("iq", "urn:xmpp:push:0")
             service.send(f"<iq type='result' id='{push.get('id')}' to='{push.get('from')}'/>")
         self.assertRegex(text(push), 'node="device".*push-secret')
-        with Client(self.new, s.MOBILE) as mobile:
+        with User(self.new, s.MOBILE) as mobile:
             mobile.go_online()
             self.assertIn("urn:xmpp:mucsub:nodes:messages", text(mobile.receive("message", "wake up")))
             rooms = mobile.get("<subscriptions xmlns='urn:xmpp:mucsub:0'/>", s.ANONYMOUS_ROOM.partition("@")[2])[0]
@@ -54,9 +55,9 @@ class Mnesia(FromEjabberd, TestCase):
     def export(cls):
         cls.xep0227 = cls.old.xep0227()
         cls.backup = cls.new.directory / "backup"
-        cls.new.command("backup", "create", "--uploads", cls.backup)
+        cls.new.ctl("backup", "create", "--uploads", cls.backup)
         cls.exported = cls.new.directory / "export"
-        cls.new.command("export", cls.exported)
+        cls.new.ctl("export", cls.exported)
 
     def test_xep0227(self):
         self.assert_same(answers.ask(self.started_after(("import", self.xep0227))), IN_XEP0227, SHARED_ROSTERS)
@@ -71,9 +72,9 @@ class Mnesia(FromEjabberd, TestCase):
         self.assert_same(actual, IN_XEP0227, SHARED_ROSTERS)
 
     def test_prosody_reads_an_export(self):
-        server = Prosody(type(self))
+        server = Prosody(type(self), vcard="vcard", authentication="internal_hashed")
         server.migrate(self.exported, "--keep-going", "xml", "files")
-        server.start(vcard="vcard", authentication="internal_hashed")
+        server.start()
         actual = answers.ask(server)
         self.assert_same(actual, ["login", "roster", "requests", "vcard", "private XML", "PEP"], SHARED_ROSTERS)
         # Prosody keeps whole seconds.
@@ -86,14 +87,14 @@ class Mnesia(FromEjabberd, TestCase):
 
     def test_deleting_an_account_erases_its_imported_data(self):
         server = self.started_after(("import", *self.sources()[0]))
-        server.command("user", "delete", s.ALICE)
-        with Client(server, s.BOB) as bob:
+        server.ctl("user", "delete", s.ALICE)
+        with User(server, s.BOB) as bob:
             bob.join(s.ANONYMOUS_ROOM, "Fox")
             server.wait_ready(lambda: "welcome" not in str(answers.archive(bob, s.ANONYMOUS_ROOM)))
             self.assertIn("guess who", str(answers.archive(bob, s.ANONYMOUS_ROOM)))
         self.assertEqual({server.http("GET", link)[0] for link in self.links}, {404})
-        server.command("user", "import", server.write("accounts", f"{s.ALICE} successor\n"))
-        with Client(server, s.ALICE, "successor") as successor:
+        server.add_accounts([s.ALICE], "successor")
+        with User(server, s.ALICE, "successor") as successor:
             self.assertEqual((answers.archive(successor), answers.roster(successor)), ([], {}))
 
 
@@ -101,8 +102,8 @@ class NewSchemaToCluster(FromEjabberd, TestCase):
     @classmethod
     def start_old(cls):
         cls.postgres = Postgres(cls)
-        cls.url = cls.postgres.create("old", f"{SCHEMAS}/pg.new.sql")
-        return Ejabberd(cls, f"{EJABBERD_SQL}new_sql_schema: true")
+        cls.url = cls.postgres.create("old", SCHEMAS / "pg.new.sql")
+        return Ejabberd(cls, cls.postgres, new_sql_schema=True)
 
     @classmethod
     def targets(cls):
@@ -114,7 +115,7 @@ class NewSchemaToCluster(FromEjabberd, TestCase):
 
     @classmethod
     def export(cls):
-        cls.dump = cls.postgres.dump(cls.url)
+        cls.dump = cls.postgres.dump("old")
 
     def test_pg_dump(self):
         self.assert_same(answers.ask(self.started_after(("import", self.dump))))
@@ -126,8 +127,8 @@ class DatabasePerHost(FromEjabberd, TestCase):
     @classmethod
     def start_old(cls):
         cls.postgres = Postgres(cls)
-        cls.urls = [cls.postgres.create(it, f"{SCHEMAS}/pg.sql") for it in ("one", "two")]
-        return Ejabberd(cls, EJABBERD_SQL, ("one", "two"))
+        cls.urls = [cls.postgres.create(it, SCHEMAS / "pg.sql") for it in ("one", "two")]
+        return Ejabberd(cls, cls.postgres, ("one", "two"))
 
     @classmethod
     def sources(cls):
@@ -135,7 +136,7 @@ class DatabasePerHost(FromEjabberd, TestCase):
 
     @classmethod
     def export(cls):
-        cls.dumps = [cls.postgres.dump(url) for url in cls.urls]
+        cls.dumps = [cls.postgres.dump(it) for it in ("one", "two")]
 
     def test_pg_dump(self):
         imports = [("import", dump, "--host", host) for dump, host in zip(self.dumps, HOSTS, strict=True)]

@@ -6,9 +6,11 @@ import ssl
 import answers
 import scenario as s
 import slixmpp
-from client import PASSWORD, Client, Refused, text
+from pykit.client import Refused
 from pykit.processes import TIMEOUT
+from pykit.stream import text
 from servers import Rookery
+from user import PASSWORD, User
 
 
 class Move:
@@ -29,7 +31,7 @@ class Move:
             step(cls.old)
             cls.links.append(s.upload(cls.old, file_name))
             for arguments in cls.sources():
-                cls.nodes[0].command("import", *arguments)
+                cls.nodes[0].ctl("import", *arguments)
         cls.export()
         cls.expected = answers.ask(cls.old)
         for node in cls.nodes:
@@ -51,7 +53,7 @@ class Move:
         """Returns another Rookery, on whose empty store the commands have run."""
         server = Rookery(type(self))
         for command in commands:
-            server.command(*command)
+            server.ctl(*command)
         server.start()
         return server
 
@@ -77,14 +79,14 @@ class Move:
     def test_a_deleted_account_and_a_replaced_password_do_not_log_in(self):
         for jid in (s.LEAVER, s.RETURNER):
             with self.assertRaisesRegex(Refused, "not-authorized"):
-                Client(self.new, jid)
+                User(self.new, jid)
 
     def test_old_links_work(self):
         for node in self.nodes:
             self.assert_links_work(node)
 
     def test_a_stranger_learns_no_address_in_an_anonymous_room(self):
-        with Client(self.new, s.STRANGER) as stranger:
+        with User(self.new, s.STRANGER) as stranger:
             subject = stranger.join(s.ANONYMOUS_ROOM, "Cat")
             stranger.archive(s.ANONYMOUS_ROOM)
             seen = "".join(map(text, [subject, *stranger.inbox]))
@@ -92,7 +94,7 @@ class Move:
         self.assertNotRegex(seen, "alice|bob")
 
     def test_a_stranger_stays_out_of_closed_rooms_and_nodes(self):
-        with Client(self.new, s.STRANGER) as stranger:
+        with User(self.new, s.STRANGER) as stranger:
             for room in (s.MEMBERS_ROOM, s.LOCKED_ROOM):
                 self.assertRaises(Refused, stranger.join, room, "Cat")
                 self.assertRaises(Refused, stranger.archive, room)
@@ -106,7 +108,7 @@ class Move:
     def test_slixmpp_syncs_from_an_old_id(self):
         for room in (None, s.ANONYMOUS_ROOM):
             known = asyncio.run(sync(self.old, room, None))
-            with Client(self.nodes[0], s.ALICE) as alice:
+            with User(self.nodes[0], s.ALICE) as alice:
                 if room:
                     alice.join(room, "Owl")
                 alice.write(room or s.NEWCOMER, "after the move", kind="groupchat" if room else "chat")
@@ -122,7 +124,7 @@ async def sync(server, room, last_id):
     client.enable_plaintext, client.enable_starttls, client.enable_direct_tls = True, False, False
     client.plugin["feature_mechanisms"].unencrypted_scram = True
     client.register_plugin("xep_0313")
-    client.connect("127.0.0.1", server.client_port)
+    client.connect("127.0.0.1", server.ports["c2s"])
     await client.wait_until("session_start", TIMEOUT)
     page = {"max": 2} | ({"after": last_id} if last_id else {})
     results = [it["mam_result"] async for it in client.plugin["xep_0313"].iterate(jid=room, rsm=page)]

@@ -3,6 +3,7 @@
 from unittest import TestCase
 
 import answers
+from pykit.postgres import USER
 from servers import Postgres, Prosody
 from test_move import Move
 
@@ -30,8 +31,8 @@ class Files(Move, TestCase):
 class Sqlite(Move, TestCase):
     @classmethod
     def start_old(cls):
-        server = Prosody(cls)
-        server.start("storage = 'sql'; sql = { driver = 'SQLite3'; database = 'prosody.sqlite' }", vcard="vcard")
+        server = Prosody(cls, vcard="vcard", storage="sql", sql={"driver": "SQLite3", "database": "prosody.sqlite"})
+        server.start()
         return server
 
     @classmethod
@@ -44,9 +45,9 @@ class PostgreSql(Move, TestCase):
     def start_old(cls):
         cls.postgres = Postgres(cls)
         cls.url = cls.postgres.create("old")
-        server = Prosody(cls)
-        database = "{ driver = 'PostgreSQL'; database = 'old'; username = 'test'; host = '127.0.0.1' }"
-        server.start(f"storage = 'sql'; sql = {database}")
+        database = {"driver": "PostgreSQL", "database": "old", "username": USER, "host": "127.0.0.1"}
+        server = Prosody(cls, storage="sql", sql=database | {"port": cls.postgres.port})
+        server.start()
         return server
 
     @classmethod
@@ -55,7 +56,7 @@ class PostgreSql(Move, TestCase):
 
     @classmethod
     def export(cls):
-        cls.dump = cls.postgres.dump(cls.url)
+        cls.dump = cls.postgres.dump("old")
 
     def test_pg_dump(self):
         self.assert_same(answers.ask(self.started_after(("import", self.dump, "--uploads", self.old.data))))

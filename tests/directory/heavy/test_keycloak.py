@@ -142,7 +142,7 @@ class Keycloak(DirectoryTest):
         alice.message(f"newcomer@{HOST}", "welcome")
         self.assertEqual(alice.vcard(f"newcomer@{HOST}"), ["User newcomer", "newcomer@mail.example"])
         client = self.login("newcomer", self.token("newcomer"))
-        self.eventually(client.archive, ["welcome"])
+        self.eventually(client.archived_bodies, ["welcome"])
 
     def test_introspection_notices_a_sign_out(self):
         path, token = self.add_user("leaver"), self.token("leaver")
