@@ -6,7 +6,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from pykit.default_server import PASSWORD, DefaultServerTest
-from pykit.processes import TIMEOUT, is_listening, until
+from pykit.processes import TIMEOUT, is_listening
 from pykit.programs import ROOT
 
 SETTINGS = f"""
@@ -75,9 +75,9 @@ class Bots(DefaultServerTest):
             bot.wait_ready(lambda: is_listening(9199))
             alert = {"status": "firing", "startsAt": "2026-01-01T00:00:00.0Z", "annotations": {"summary": f"#{login}"}}
             urlopen("http://127.0.0.1:9199/alert", json.dumps({"alerts": [alert]}).encode(), TIMEOUT).close()
-            message = await self.receive("bot@localhost", "FIRING", f"#{login}")
-            message.reply("help").send()
-            await self.receive("bot@localhost", "Supported commands")
+            message = self.receive("bot@localhost", "FIRING", f"#{login}")
+            self.juliet.message(message.get("from"), "help", kind=message.get("type", "normal"))
+            self.receive("bot@localhost", "Supported commands")
             bot.kill()
 
     async def test_biboumi(self):
@@ -98,33 +98,31 @@ class Bots(DefaultServerTest):
             room = f"{channel}@irc.localhost"
             romeo.write(f"JOIN {channel}\r\n".encode())
             await romeo_receives("End of NAMES")
-            self.juliet.send_raw(f"<presence to='{room}/juliet'><x xmlns='http://jabber.org/protocol/muc'/></presence>")
-            await self.receive(room, "<subject")
-            self.juliet.send_message(room, "Grüße", mtype="groupchat")
+            self.juliet.join(room, "juliet")
+            self.juliet.message(room, "Grüße", kind="groupchat")
             await romeo_receives(f"PRIVMSG {channel} :Grüße")
             romeo.write(f"PRIVMSG {channel} :good night\r\n".encode())
-            self.assertEqual((await self.receive(room, "good night"))["from"].resource, "romeo")
+            self.assertEqual(self.receive(room, "good night").get("from"), f"{room}/romeo")
 
     async def test_slidge(self):
         path, romeo = f"PYTHONPATH={Path(__file__).parent}", "romeo@echo.localhost"
         python = ROOT / "target/slidge/bin/python"
         slidge = self.start("env", path, python, "-B", "-m", "slidge", "--config", "config", config=SLIDGE)
         await slidge.prints("Slidge has successfully started")
-        await self.request("echo.localhost", REGISTRATION)
+        self.juliet.set(REGISTRATION, "echo.localhost")
         await slidge.prints("Login success")
 
-        self.juliet.send_message(romeo, "hello", mtype="chat")
-        await self.receive(romeo, "Re: hello")
-        contact = self.juliet.client_roster[romeo]
-        await until(lambda: contact["subscription"] == "both", lambda: slidge.describe("did not fill the roster"))
+        self.juliet.message(romeo, "hello")
+        self.receive(romeo, "Re: hello")
+        self.juliet.receive("iq", "jabber:iq:roster", f'jid="{romeo}"', 'subscription="both"')
 
-        self.juliet.send_message(romeo, "file", mtype="chat")
-        url = (await self.receive(romeo, "jabber:x:oob")).xml.findtext(".//{jabber:x:oob}url")
+        self.juliet.message(romeo, "file")
+        url = self.receive(romeo, "jabber:x:oob").findtext(".//{jabber:x:oob}url")
         with urlopen(url, timeout=TIMEOUT, context=self.tls) as download:
             self.assertEqual(download.read(), b"a letter")
 
-        await self.request("juliet@localhost", "<enable xmlns='urn:xmpp:carbons:2'/>")
-        self.juliet.send_message(romeo, "mirror", mtype="chat")
-        await self.receive("juliet@localhost", "<sent ", "written in the other app")
-        await self.request("juliet@localhost", "<query xmlns='urn:xmpp:mam:2'/>")
-        await self.receive("juliet@localhost", "<result ", "written in the other app")
+        self.juliet.set("<enable xmlns='urn:xmpp:carbons:2'/>", "juliet@localhost")
+        self.juliet.message(romeo, "mirror")
+        self.receive("juliet@localhost", ":sent>", "written in the other app")
+        self.juliet.set("<query xmlns='urn:xmpp:mam:2'/>", "juliet@localhost")
+        self.receive("juliet@localhost", ":result ", "written in the other app")

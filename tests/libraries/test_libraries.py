@@ -15,7 +15,7 @@ INTERPRETERS = {".pl": "/usr/bin/perl", ".py": "/usr/bin/python3", ".rb": "/usr/
 class LibraryTest(DefaultServerTest):
     async def check(self, library, *command):
         self.start(*command)
-        await self.receive("bot@localhost", f">{library}</body>")
+        self.assertEqual(self.receive("bot@localhost", f">{library}<").findtext("{*}body"), library)
 
     async def check_script(self, library, file):
         await self.check(library, INTERPRETERS[Path(file).suffix], PROGRAMS / file, library)

@@ -7,14 +7,13 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import ClassVar
+from xml.etree.ElementTree import Element
 
-import slixmpp
-from slixmpp.xmlstream.handler import Callback
-from slixmpp.xmlstream.matcher import MatchXPath
-
-from pykit.processes import TIMEOUT, Process, until
-from pykit.programs import rookery
+from pykit.client import Client, checked
+from pykit.processes import Process
+from pykit.rookery import LOCALHOST, Rookery
+from pykit.stream import name, text
 
 PASSWORD = "wherefore"
 MOUNTS = 'mount --bind "$0/certs" /etc/ssl/certs && mount --bind "$0/resolv.conf" /etc/resolv.conf && exec "$@"'
@@ -28,22 +27,16 @@ class DefaultServerTest(unittest.IsolatedAsyncioTestCase):
     #: The CA, if `settings` replaces the development certificate.
     authority: ClassVar[Path | None] = None
     directory: ClassVar[Path]
-    server: ClassVar[Process]
+    server: ClassVar[Rookery]
     tls: ClassVar[ssl.SSLContext]
 
     @classmethod
     def setUpClass(cls) -> None:
         cls.directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.server = Process(cls.directory)
-        cls.addClassCleanup(cls.server.kill)
-        config = f'data_dir = "{cls.directory}/data"\n[[host]]\nname = "localhost"\n{cls.settings}'
-        command = [str(rookery()), "--config", cls.server.write("rookery.toml", config)]
-        cls.server.spawn(*command)
-        cls.server.wait_ready(lambda: " ready " in cls.server.output())
-        for jid in ("bot@localhost", "juliet@localhost"):
-            subprocess.run([*command, "user", "add", jid], input=PASSWORD.encode(), check=True, capture_output=True)
+        cls.server = cls.enterClassContext(Rookery(cls.directory, LOCALHOST + cls.settings, listeners=None))
+        cls.server.add_accounts(["bot@localhost", "juliet@localhost"], PASSWORD)
 
-        authority, certificates = cls.authority or cls.directory / "data/tls/ca.pem", cls.directory / "certs"
+        authority, certificates = cls.authority or cls.server.development_ca, cls.directory / "certs"
         cls.tls = ssl.create_default_context(cafile=authority)
         certificates.mkdir()
         shutil.copy(authority, certificates / "ca-certificates.crt")
@@ -53,18 +46,10 @@ class DefaultServerTest(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         # unittest turns on the debug mode, which records a stack trace for every callback.
         asyncio.get_running_loop().set_debug(False)
-        self.programs = [self.server]
-        self.inbox: list[Any] = []
-        self.juliet = slixmpp.ClientXMPP("juliet@localhost/balcony", PASSWORD, ssl_context=self.tls)
-        self.juliet.enable_direct_tls = False
-        self.juliet.register_handler(Callback("inbox", MatchXPath("{jabber:client}message"), self.inbox.append))
-        self.juliet.connect("127.0.0.1", 5222)
-        await self.juliet.wait_until("session_start", TIMEOUT)
-        self.juliet.send_presence()
-        await self.juliet.get_roster(timeout=TIMEOUT)
-
-    async def asyncTearDown(self) -> None:
-        await self.juliet.disconnect()
+        self.programs: list[Process] = [self.server]
+        self.juliet = self.enterContext(Client(self.server.ports["c2s"], "juliet@localhost", self.tls, starttls=True))
+        self.juliet.log_in(PASSWORD, "balcony").send("<presence/>")
+        self.juliet.get("<query xmlns='jabber:iq:roster'/>")
 
     def start(self, *command: str, config: str = "") -> Process:
         """Runs a program until the test ends, beside a file named `config`.
@@ -79,22 +64,16 @@ class DefaultServerTest(unittest.IsolatedAsyncioTestCase):
         program.spawn(*isolated, "env", "--unset=SSL_CERT_FILE", "--unset=SSL_CERT_DIR", *command)
         return program
 
-    async def request(self, to: str, payload: str) -> None:
-        """Sends an IQ set from Juliet, and waits for its result."""
-        await self.juliet.make_iq_set(slixmpp.ET.fromstring(payload), ito=to).send(timeout=TIMEOUT)
-
-    async def receive(self, sender: str, *texts: str) -> Any:
+    def receive(self, sender: str, *texts: str) -> Element:
         """Takes Juliet's first message from a bare JID whose XML has all these texts."""
 
-        def matches() -> list[Any]:
-            return [it for it in self.inbox if it["from"].bare == sender and all(text in str(it) for text in texts)]
+        def matches(stanza: Element) -> bool:
+            is_from_sender = name(stanza) == "message" and stanza.get("from", "").partition("/")[0] == sender
+            return is_from_sender and all(it in text(stanza) for it in texts)
 
-        def failure() -> str:
-            outputs = "\n".join(program.describe(f"has exit code {program.child.poll()}") for program in self.programs)
-            return f"no message from {sender} with {texts} in {self.inbox}\n{outputs}"
-
-        await until(matches, failure)
-        message = matches()[0]
-        self.inbox.remove(message)
-        self.assertNotEqual(message["type"], "error", message)
-        return message
+        try:
+            return checked(self.juliet.take(matches))
+        except OSError as error:
+            for program in self.programs:
+                error.add_note(program.describe(f"has exit code {program.child.poll()}"))
+            raise

@@ -11,8 +11,8 @@ from kamailio import Kamailio
 from phones import Phone
 from pykit.certificates import Authority
 from servers import SIP_DOMAIN, XMPP_DOMAIN, ProxySettings, Rookery
+from user import XmppUser, sender
 from user_agent import UserAgent
-from xmpp import XmppUser
 
 PhoneT = TypeVar("PhoneT", bound=Phone)
 USER_NUMBERS = itertools.count(1)
@@ -35,9 +35,7 @@ class GatewayTest(unittest.IsolatedAsyncioTestCase):
 
     @classmethod
     def start_server(cls, proxy: ProxySettings, more_config: str = "") -> None:
-        cls.server = Rookery(cls.directory, cls.authority, proxy, more_config)
-        cls.addClassCleanup(cls.server.kill)
-        cls.server.start()
+        cls.server = cls.enterClassContext(Rookery(cls.directory, cls.authority, proxy, more_config))
 
     @classmethod
     def create_proxy(cls) -> None:
@@ -55,14 +53,11 @@ class GatewayTest(unittest.IsolatedAsyncioTestCase):
 
     def new_account(self, server: Rookery | None = None) -> str:
         jid = f"juliet{next(USER_NUMBERS)}@{XMPP_DOMAIN}"
-        (server or self.server).add_account(jid)
+        (server or self.server).add_accounts([jid])
         return jid
 
     async def log_in(self, jid: str, server: Rookery | None = None, resource: str = "balcony") -> XmppUser:
-        user = XmppUser(jid, resource)
-        self.addAsyncCleanup(user.log_out)
-        await user.log_in(server or self.server)
-        return user
+        return self.enterContext(XmppUser(server or self.server, jid, resource))
 
     async def new_user(self, server: Rookery | None = None) -> XmppUser:
         return await self.log_in(self.new_account(server), server)
@@ -81,11 +76,11 @@ class GatewayTest(unittest.IsolatedAsyncioTestCase):
 
     async def check_chat(self, user: XmppUser, phone: Phone, text: str) -> None:
         """Sends one message in each direction."""
-        user.send(phone.jid, text)
+        user.message(phone.jid, text)
         phone.send(f"Re: {text}")
         await phone.receives(text)
-        message = await user.receive()
-        self.assertEqual((message["from"].bare, message["body"]), (phone.jid, f"Re: {text}"), message)
+        message = await user.next_message()
+        self.assertEqual((sender(message), message.findtext("{*}body")), (phone.jid, f"Re: {text}"))
 
     async def subscribe_both_ways(self, user: XmppUser, phone: Phone) -> None:
         user.subscribe(phone.jid)

@@ -5,7 +5,7 @@ import asyncio
 from fixture import GatewayTest
 from phones import Baresip, Linphone
 from pykit.processes import until
-from servers import Cluster, ProxySettings
+from servers import ProxySettings, three_nodes
 
 
 class FailoverTest(GatewayTest):
@@ -55,11 +55,11 @@ class NodeLoss(FailoverTest):
         cls.create_proxy()
 
     def setUp(self):
-        self.cluster = Cluster(self.directory, self.authority, ProxySettings(self.proxy.port, "tcp"))
-        self.addCleanup(self.cluster.kill)
-        self.cluster.start()
+        self.nodes = self.enterContext(
+            three_nodes(self.directory, self.authority, ProxySettings(self.proxy.port, "tcp"))
+        )
         self.addCleanup(self.proxy.kill)
-        self.proxy.start(self.cluster.nodes[0])
+        self.proxy.start(self.nodes[0])
 
     async def gateway_node(self, nodes):
         """The one node that has the subscriptions."""
@@ -71,13 +71,13 @@ class NodeLoss(FailoverTest):
         return holders()[0]
 
     async def check_loss(self, end_node):
-        nodes = self.cluster.nodes
+        nodes = self.nodes
         juliet = await self.new_user(nodes[0])
         phones = await self.connect_phones(juliet)
         lost = await self.gateway_node(nodes)
         survivors = [node for node in nodes if node is not lost]
         if lost is nodes[0]:
-            await juliet.log_out()
+            juliet.close()
             juliet = await self.log_in(juliet.jid, survivors[0])
         # Every node accepts requests. Kamailio is left routing to a survivor.
         for number, node in enumerate([lost, *survivors]):

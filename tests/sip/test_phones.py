@@ -4,6 +4,7 @@ from fixture import GatewayTest
 from kamailio import Kamailio
 from phones import Baresip, Linphone
 from pykit.certificates import Authority
+from pykit.client import Refused, checked
 from pykit.processes import until
 from servers import SIP_DOMAIN, ProxySettings, Rookery
 
@@ -25,9 +26,10 @@ class TransportTests:
         phone = await self.new_phone(kind, juliet)
         await self.check_messages(juliet, phone)
         await self.check_presence(juliet, phone)
-        self.assertEqual(self.proxy.transports(juliet.name), {self.transport})
+        self.assertEqual(self.proxy.transports(juliet.user), {self.transport})
         # linphone's delivery reports are accepted, and not shown.
         self.assertEqual(set(self.proxy.message_statuses(phone.name)), {200})
+        juliet.round_trip()
         self.assertEqual(list(juliet.inbox), [])
 
     async def check_messages(self, juliet, phone):
@@ -35,13 +37,13 @@ class TransportTests:
         # linphone drops a message whose Call-ID it has seen before, so a thread must not map to one Call-ID.
         texts = ["one", "two", "two", "three"]
         for text in texts:
-            juliet.send(phone.jid, text, thread="orchard")
+            juliet.message(phone.jid, text, "<thread>orchard</thread>")
         await phone.receives(texts[-1])
         self.assertEqual(phone.messages(), [NON_ASCII, *texts])
 
     async def check_presence(self, juliet, phone):
         await juliet.is_asked_by(phone.jid)
-        await self.proxy.prints(f"response 200 to NOTIFY from {juliet.name}.")
+        await self.proxy.prints(f"response 200 to NOTIFY from {juliet.user}.")
         self.assertNotEqual(await phone.status(), "Online", "presence was revealed before the approval")
         await self.subscribe_both_ways(juliet, phone)
         for state in ("dnd", "away", "available", "unavailable", "available"):
@@ -66,14 +68,14 @@ class Udp(TransportTests, GatewayTest):
         phone = await self.new_phone(Linphone, juliet)
         for resource in ("Work Laptop", "Büro", "a/b="):
             session = await self.log_in(juliet.jid, resource=resource)
-            session.send(phone.jid, resource)
+            session.message(phone.jid, resource)
             await phone.receives(resource)
         self.assertNotIn(";gr=", phone.output())
 
     async def test_message_to_an_unregistered_user_bounces(self):
         juliet = await self.new_user()
-        juliet.send(f"nobody@{SIP_DOMAIN}", "hello")
-        self.assertEqual((await juliet.receive())["error"]["condition"], "item-not-found")
+        juliet.message(f"nobody@{SIP_DOMAIN}", "hello")
+        self.assertRaisesRegex(Refused, "^item-not-found$", checked, await juliet.next_message())
 
 
 class Tcp(TransportTests, GatewayTest):
@@ -92,13 +94,13 @@ class Tls(TransportTests, GatewayTest):
         server.start()
         proxy.start(server)
         juliet = await self.new_user(server)
-        juliet.send(f"romeo@{SIP_DOMAIN}", "secret")
-        error = (await juliet.receive())["error"]
-        self.assertEqual(error["condition"], "internal-server-error")
-        self.assertIn("SIP 503", error["text"])
+        juliet.message(f"romeo@{SIP_DOMAIN}", "secret")
+        bounce = await juliet.next_message()
+        self.assertRaisesRegex(Refused, "^internal-server-error$", checked, bounce)
+        self.assertIn("SIP 503", bounce.findtext("{*}error/{*}text"))
         await server.prints("cannot connect to the SIP proxy")
         self.assertRegex(server.output(), "cannot connect to the SIP proxy.*certificate")
-        self.assertEqual(proxy.transports(juliet.name), set())
+        self.assertEqual(proxy.transports(juliet.user), set())
 
     async def test_certificate_for_another_name_is_refused(self):
         await self.check_refused(self.authority.issue("mantua.example"))
@@ -117,9 +119,9 @@ class Cpim(GatewayTest):
         juliet = await self.new_user()
         phone = await self.new_phone(kind, juliet)
         await self.check_chat(juliet, phone, NON_ASCII)
-        await self.proxy.prints(f"response 200 to MESSAGE from {juliet.name}.")
-        self.assertEqual(self.proxy.message_types(juliet.name), types)
-        self.assertEqual(self.proxy.message_statuses(juliet.name), statuses)
+        await self.proxy.prints(f"response 200 to MESSAGE from {juliet.user}.")
+        self.assertEqual(self.proxy.message_types(juliet.user), types)
+        self.assertEqual(self.proxy.message_statuses(juliet.user), statuses)
         self.assertEqual(phone.messages(), [NON_ASCII])
 
     async def test_linphone_accepts_cpim(self):
@@ -178,11 +180,11 @@ class PresenceServer(GatewayTest):
         await juliet.has_subscription(romeo.jid, "to")
         await publish("open")
         await juliet.sees(romeo.jid, "available")
-        self.assertEqual(juliet.presences(romeo.jid)[0]["status"], "Grüße")
+        self.assertEqual(juliet.presences(romeo.jid)[0].findtext("{*}status"), "Grüße")
         await publish("open", "<rpid:away/>")
         await juliet.sees(romeo.jid, "away")
         await until(
-            lambda: self.proxy.output().count(f"request SUBSCRIBE from {juliet.name} ") > 1,
+            lambda: self.proxy.output().count(f"request SUBSCRIBE from {juliet.user} ") > 1,
             lambda: self.proxy.describe("got no refresh"),
         )
         await publish("open", "<rpid:busy/>")

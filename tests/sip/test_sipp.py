@@ -52,23 +52,22 @@ class Scenarios(GatewayTest):
 
     async def check_nothing_bounced(self, juliet):
         await until(lambda: self.server.metric("rookery_sip_queued_messages") == 0, lambda: "messages stay queued")
-        await juliet.round_trip()
+        juliet.round_trip()
         self.assertEqual(list(juliet.inbox), [])
 
     async def test_error_responses_become_stanza_errors_rfc7247_s7_2(self):
         juliet = await self.new_user()
         for status, condition in CONDITIONS.items():
             sipp = self.play([RECEIVE_MESSAGE, send_response(status, "Contact: <sip:romeo@mantua.example>")])
-            sent = juliet.send(ROMEO, str(status))
-            bounce = await juliet.receive()
+            sent = juliet.message(ROMEO, str(status))
+            bounce = await juliet.next_message()
             await sipp.succeeds()
             with self.subTest(status=status):
-                self.assertEqual((bounce["type"], bounce["id"], bounce["from"]), ("error", sent, ROMEO))
-                # slixmpp does not know every condition of RFC 6120.
-                element = bounce.xml.find(f"*/{{urn:ietf:params:xml:ns:xmpp-stanzas}}{condition}")
+                self.assertEqual((bounce.get("type"), bounce.get("id"), bounce.get("from")), ("error", sent, ROMEO))
+                element = bounce.find(f"*/{{urn:ietf:params:xml:ns:xmpp-stanzas}}{condition}")
                 self.assertIsNotNone(element, bounce)
                 self.assertEqual(element.text, "xmpp:romeo@mantua.example" if status < 400 else None)
-                self.assertEqual(bounce["error"]["text"], f"SIP {status} Scripted")
+                self.assertEqual(bounce.findtext("{*}error/{*}text"), f"SIP {status} Scripted")
 
     async def test_undeliverable_requests_get_error_responses(self):
         juliet = await self.new_user()
@@ -78,7 +77,7 @@ class Scenarios(GatewayTest):
             *(send_message(juliet.jid, "unknown type", 3, "image/png"), receive_response(415)),
         ]
         await self.play(steps).succeeds()
-        await juliet.round_trip()
+        juliet.round_trip()
         self.assertEqual(list(juliet.inbox), [])
 
     async def test_retransmitted_request_is_delivered_once_rfc3261_s17_2_2(self):
@@ -86,15 +85,17 @@ class Scenarios(GatewayTest):
         first = [send_message(juliet.jid, "first", 1), receive_response(200)]
         second = [send_message(juliet.jid, "second", 2), receive_response(200)]
         await self.play([*first, *first, *first, *second], NO_RETRANSMISSION_HANDLING).succeeds()
-        self.assertEqual([(await juliet.receive())["body"].strip() for _ in range(2)], ["first", "second"])
+        self.assertEqual(
+            [(await juliet.next_message()).findtext("{*}body").strip() for _ in range(2)], ["first", "second"]
+        )
 
     async def test_unanswered_request_is_retransmitted_rfc3261_s17_1_2_2(self):
         juliet = await self.new_user()
         # SIPp answers only the second copy, and answers it twice.
         steps = [RECEIVE_MESSAGE, RECEIVE_MESSAGE, send_response(200), send_response(200)]
         sipp = self.play(steps, NO_RETRANSMISSION_HANDLING, calls=2)
-        juliet.send(ROMEO, "first")
-        juliet.send(ROMEO, "second")
+        juliet.message(ROMEO, "first")
+        juliet.message(ROMEO, "second")
         await sipp.succeeds()
         # The copies of a request are identical, so a SIP client shows it once.
         self.assertEqual([request.body for request in dict.fromkeys(sipp.received())], [b"first", b"second"])
@@ -104,7 +105,7 @@ class Scenarios(GatewayTest):
         juliet = await self.new_user()
         steps = [send_message(juliet.jid, "[call_number]"), receive_response(200)]
         await self.play(steps, "-r", "1000", "-l", "20", calls=LOAD_MESSAGES).succeeds()
-        numbers = [int((await juliet.receive())["body"]) for _ in range(LOAD_MESSAGES)]
+        numbers = [int((await juliet.next_message()).findtext("{*}body")) for _ in range(LOAD_MESSAGES)]
         self.assertEqual(sorted(numbers), list(range(1, LOAD_MESSAGES + 1)))
         await self.check_nothing_bounced(juliet)
 
@@ -114,7 +115,7 @@ class Scenarios(GatewayTest):
         expected = {f"romeo{it}@{SIP_DOMAIN}": list(range(it, LOAD_MESSAGES, 10)) for it in range(10)}
         for recipient, numbers in expected.items():
             for number in numbers:
-                juliet.send(recipient, str(number))
+                juliet.message(recipient, str(number))
         await sipp.succeeds()
         arrived = {recipient: [] for recipient in expected}
         for request in dict.fromkeys(sipp.received()):

@@ -5,7 +5,7 @@ from xml.sax.saxutils import escape
 
 from fixture import GatewayTest
 from pykit.ports import free_port
-from servers import Cluster, ProxySettings
+from servers import ProxySettings, three_nodes
 from smime import CONTENT, Smime
 from user_agent import SipMessage
 
@@ -39,11 +39,11 @@ class SmimeTest(GatewayTest):
 
     async def send_samples(self, sender, to):
         for sample in self.samples:
-            sender.client.send_raw(sample.stanza(to))
-        await sender.round_trip()
+            sender.send(sample.stanza(to))
+        sender.round_trip()
 
     def wrapped_entity(self, message):
-        wrapper = message.xml.find(f".//{{{E2E}}}e2e")
+        wrapper = message.find(f".//{{{E2E}}}e2e")
         self.assertIsNotNone(wrapper, message)
         return wrapper.text.encode()
 
@@ -54,8 +54,8 @@ class SmimeTest(GatewayTest):
     async def check_samples_arrive(self, recipient, inside="."):
         """`inside` is the path of an element that each message must have."""
         for sample in self.samples:
-            message = await recipient.receive()
-            self.assertIsNotNone(message.xml.find(inside), message)
+            message = await recipient.next_message()
+            self.assertIsNotNone(message.find(inside), message)
             entity = self.wrapped_entity(message)
             self.assertEqual(entity, sample.entity if sample.escapes_line_ends else sample.entity.replace(b"\r", b""))
             self.check_entity(entity, sample.is_encrypted, restores_line_ends=not sample.escapes_line_ends)
@@ -90,7 +90,7 @@ class OneServer(SmimeTest):
         await self.send_samples(sender, recipient.jid)
         await self.check_samples_arrive(recipient)
         for user in (sender, recipient):
-            await user.request("set", "<query xmlns='urn:xmpp:mam:2'/>")
+            user.set("<query xmlns='urn:xmpp:mam:2'/>")
             self.assertEqual(len(user.inbox), len(self.samples))
             await self.check_samples_arrive(user, "{urn:xmpp:mam:2}result")
 
@@ -99,15 +99,15 @@ class OneServer(SmimeTest):
         copies = {}
         for direction, user in (("sent", sender), ("received", recipient)):
             copies[direction] = await self.log_in(user.jid, resource="garden")
-            await copies[direction].request("set", "<enable xmlns='urn:xmpp:carbons:2'/>")
-        await self.send_samples(sender, recipient.client.boundjid.full)
+            copies[direction].set("<enable xmlns='urn:xmpp:carbons:2'/>")
+        await self.send_samples(sender, recipient.full_jid)
         for direction, user in copies.items():
             await self.check_samples_arrive(user, f"{{urn:xmpp:carbons:2}}{direction}")
 
     async def test_gateway_to_sip_s8(self):
         juliet, romeo = await self.new_user(), await self.new_user_agent()
         for sample in self.samples:
-            juliet.client.send_raw(sample.stanza(romeo.jid))
+            juliet.send(sample.stanza(romeo.jid))
             self.check_entity((await romeo.accept()).entity(), sample.is_encrypted)
 
     async def send_from_sip(self, romeo, to, entity):
@@ -119,7 +119,7 @@ class OneServer(SmimeTest):
     async def check_from_sip(self, entity, is_encrypted):
         juliet, romeo = await self.new_user(), await self.new_user_agent()
         await self.send_from_sip(romeo, juliet.jid, entity)
-        self.check_entity(self.wrapped_entity(await juliet.receive()), is_encrypted)
+        self.check_entity(self.wrapped_entity(await juliet.next_message()), is_encrypted)
 
     async def test_gateway_from_sip_signed_s8(self):
         await self.check_from_sip(self.signed, is_encrypted=False)
@@ -144,26 +144,24 @@ class OneServer(SmimeTest):
         account, romeo = self.new_account(), await self.new_user_agent()
         await self.send_from_sip(romeo, account, self.signed)
         juliet = await self.log_in(account)
-        self.check_entity(self.wrapped_entity(await juliet.receive()), is_encrypted=False)
-        await juliet.request("set", "<query xmlns='urn:xmpp:mam:2'/>")
+        self.check_entity(self.wrapped_entity(await juliet.next_message()), is_encrypted=False)
+        juliet.set("<query xmlns='urn:xmpp:mam:2'/>")
         self.assertEqual(len(juliet.inbox), 1, "the message is not in the archive")
-        self.check_entity(self.wrapped_entity(await juliet.receive()), is_encrypted=False)
+        self.check_entity(self.wrapped_entity(await juliet.next_message()), is_encrypted=False)
 
     async def test_gateway_from_sip_to_carbons(self):
         juliet, romeo = await self.new_user(), await self.new_user_agent()
         other = await self.log_in(juliet.jid, resource="garden")
         # With a negative priority, a session gets only copies.
-        other.client.send_presence(ppriority=-1)
-        await other.request("set", "<enable xmlns='urn:xmpp:carbons:2'/>")
+        other.send("<presence><priority>-1</priority></presence>")
+        other.set("<enable xmlns='urn:xmpp:carbons:2'/>")
         await self.send_from_sip(romeo, juliet.jid, self.signed)
-        self.check_entity(self.wrapped_entity(await other.receive()), is_encrypted=False)
+        self.check_entity(self.wrapped_entity(await other.next_message()), is_encrypted=False)
 
 
 class ThreeNodes(SmimeTest):
     async def test_delivery_to_another_node(self):
-        cluster = Cluster(self.directory, self.authority, ProxySettings(free_port(udp=True)))
-        self.addCleanup(cluster.kill)
-        cluster.start()
-        sender, recipient = await self.new_user(cluster.nodes[1]), await self.new_user(cluster.nodes[2])
+        nodes = self.enterContext(three_nodes(self.directory, self.authority, ProxySettings(free_port(udp=True))))
+        sender, recipient = await self.new_user(nodes[1]), await self.new_user(nodes[2])
         await self.send_samples(sender, recipient.jid)
         await self.check_samples_arrive(recipient)
