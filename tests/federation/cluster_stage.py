@@ -2,16 +2,14 @@
 
 import asyncio
 import json
-import subprocess
 import time
-import urllib.request
 from pathlib import Path
 from uuid import uuid4
 
 from people import Meeting, Person
-from pykit.ports import free_port
-from pykit.programs import redis_server
-from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, Wire
+from pykit import rookery
+from pykit.redis import Redis
+from stage import PATIENCE, Authority, Rookery, Server, Wire
 
 NODES = 3
 WRITERS = [f"writer{number}" for number in range(4)]
@@ -22,49 +20,25 @@ DUPLICATE_WINDOW = 1
 
 SETTINGS = """
 private_networks = ["127.0.0.0/8"]
-[store]
-kind = "redis"
-[store.redis]
-urls = ["redis://127.0.0.1:{redis}"]
-durability = "reply"
-[cluster]
-listen = "127.0.0.1:{listen}"
-peers = ["127.0.0.1:{first}"]
 [shutdown]
 grace_seconds = 0
 """
 
 
-class Redis(Server):
-    """What all nodes keep their data in."""
-
-    def start(self) -> None:
-        self.begin([str(redis_server()), "--port", str(self.clients), "--bind", "127.0.0.1", "--save", "", "--dir", str(self.folder)])
-
-
-class Cluster:
+class Cluster(rookery.Cluster):
     """Nodes that are one server. Others reach it as by a load balancer, at `servers`."""
 
     def __init__(self, domain: str, folder: Path):
-        folder = folder / domain
-        folder.mkdir()
-        self.domain = domain
-        self.redis = Redis("redis", folder)
-        self.nodes = []
-        for number in range(NODES):
-            (folder / f"node-{number}").mkdir()
-            self.nodes.append(Rookery(domain, folder / f"node-{number}"))
-        self.listen = [free_port() for _ in self.nodes]
+        self.domain, self.redis = domain, Redis(folder)
+        super().__init__((Rookery(domain, folder) for _ in range(NODES)), self.redis.rookery_settings())
         self.way = Wire(self.nodes[0].servers).lay_apart()
         self.servers = self.way.port
 
-    def start(self, names: list[str], authority: Authority, people: list[str], more: str = "") -> None:
+    def set_up(self, names: list[str], authority: Authority, people: list[str]) -> None:
         self.redis.start()
-        for node, listen in zip(self.nodes, self.listen):
-            settings = SETTINGS.format(redis=self.redis.clients, listen=listen, first=self.listen[0])
-            node.start(names, authority, [], settings + more)
-        accounts = "".join(f"{name}@{self.domain} {PASSWORD}\n" for name in people)
-        subprocess.run([*self.nodes[0].command, "user", "import", "-"], input=accounts.encode(), check=True, capture_output=True)
+        for node in self.nodes:
+            node.set_up(names, authority, [], SETTINGS)
+        self.nodes[0].add_accounts(f"{name}@{self.domain}" for name in people)
 
     def without(self, node: Rookery) -> list[Rookery]:
         return [other for other in self.nodes if other is not node]
@@ -72,41 +46,20 @@ class Cluster:
     def kill(self, node: Rookery) -> None:
         """Other servers reach another node from then on."""
         self.way.to = self.without(node)[0].servers
-        node.process.kill()
+        node.kill()
 
     def rooms(self) -> list[int]:
         """How many rooms each node has."""
-        return [int(self.ask(node, "metrics").split("\nrookery_muc_rooms ")[1].split()[0]) for node in self.nodes]
+        return [int(node.metrics().split("\nrookery_muc_rooms ")[1].split()[0]) for node in self.nodes]
 
-    def mend(self) -> None:
-        """Starts the nodes again that have ended, and waits until all are ready."""
-        for node in self.nodes:
-            if node.process.poll() is not None:
-                node.begin(node.command)
-        deadline = time.monotonic() + PATIENCE
-        while True:
-            try:
-                for node in self.nodes:
-                    self.ask(node, "readyz")
-                return
-            except OSError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.1)
-
-    def ask(self, node: Rookery, path: str) -> str:
-        """What a node answers to operators. An error if it says that it is not ready."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{node.ops}/{path}", timeout=5) as answer:
-            return answer.read().decode()
-
-    def end(self) -> None:
-        for server in (*self.nodes, self.redis):
-            server.end()
+    def close(self) -> None:
+        super().close()
+        self.redis.close()
 
     def with_stream(self, domain: str, direction: str) -> Rookery:
         """The node that has the stream to a domain (`out`), or the one from there (`in`). All nodes have to run."""
         for node in self.nodes:
-            own = json.loads(node.ask("cluster", "status", "--output", "json"))["seen_by"]
+            own = json.loads(node.ctl("cluster", "status", "--output", "json"))["seen_by"]
             streams = [stream for stream in node.streams(domain) if stream["node"] == own]
             if any(stream["direction"] == direction and stream["address"] for stream in streams):
                 return node

@@ -76,7 +76,7 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
         path, authority = begin(self.addCleanup)
         capulet, montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
         names = NameServer("127.0.0.1", 0, with_services(capulet, montague))
-        for end in (names.close, capulet.end, montague.end):
+        for end in (names.close, capulet.kill, montague.kill):
             self.addCleanup(end)
         return capulet, montague, [names.address], authority
 

@@ -2,7 +2,6 @@
 """Tests federation with Rookery, Prosody, ejabberd and scripted peers."""
 
 import logging
-import os
 import sys
 from pathlib import Path
 
@@ -10,8 +9,7 @@ HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parent))
 
-from others import ejabberd_libraries  # noqa: E402
-from pykit.programs import redis_server  # noqa: E402
+from pykit.programs import ejabberd_libraries, redis_server  # noqa: E402
 from pykit.runner import Suite, main  # noqa: E402
 
 SUITE = Suite(
@@ -27,6 +25,4 @@ SUITE = Suite(
 if __name__ == "__main__":
     # Starting a program blocks the event loop for longer than asyncio's warning threshold.
     logging.getLogger("asyncio").setLevel(logging.ERROR)
-    # Erlang's idle schedulers spin and yield, which makes ejabberd start very slowly on a busy machine.
-    os.environ["ERL_FLAGS"] = "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
     sys.exit(main(SUITE))

@@ -3,39 +3,25 @@
 import asyncio
 import contextlib
 import json
-import socket
 import subprocess
 import tempfile
 import threading
-import time
-import urllib.request
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
+from pykit import rookery, server
 from pykit.ports import free_port
-from pykit.programs import rookery
 
-PASSWORD = "wherefore-art-thou"
+PASSWORD = server.PASSWORD
 PATIENCE = 30
 LOOPBACK = 'private_networks = ["127.0.0.0/8"]'
 
 CONFIG = """
-data_dir = "{folder}/data"
 [[host]]
 name = "{domain}"
 [auth]
 iterations = 4096
-[listener.c2s]
-address = ["127.0.0.1:{clients}"]
-[listener.c2s_tls]
-address = []
-[listener.http]
-address = []
-[listener.relay]
-address = []
-[listener.ops]
-address = ["127.0.0.1:{ops}"]
 [stream]
 negotiation_timeout_seconds = 5
 {stream}
@@ -86,39 +72,15 @@ def begin(clean_up: Callable) -> tuple[Path, Authority]:
     return path, Authority(path)
 
 
-class Server:
+class Server(server.Server):
     """One that is to be started: its ports are known before, so that the others find it."""
 
+    start_timeout = PATIENCE
+
     def __init__(self, domain: str, folder: Path):
-        self.domain, self.folder = domain, folder / domain
-        self.folder.mkdir()
-        self.clients, self.servers, self.direct, self.ops = (free_port() for _ in range(4))
-        self.process: subprocess.Popen | None = None
-
-    def values(self) -> dict:
-        return {"domain": self.domain, "folder": self.folder, "clients": self.clients, "servers": self.servers, "direct": self.direct,
-                "ops": self.ops}
-
-    def begin(self, command: list[str]) -> None:
-        with (self.folder / "output").open("w") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-        deadline = time.monotonic() + PATIENCE
-        while not self.is_ready():
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                raise RuntimeError((self.folder / "output").read_text())
-            time.sleep(0.1)
-
-    def is_ready(self) -> bool:
-        try:
-            socket.create_connection(("127.0.0.1", self.clients), 1).close()
-        except OSError:
-            return False
-        return True
-
-    def end(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        super().__init__(folder)
+        self.domain = domain
+        self.clients, self.servers, self.direct = (self.ports[name] for name in ("c2s", "s2s", "s2s_tls"))
 
 
 class Wire:
@@ -171,38 +133,24 @@ class Wire:
         self.ends.clear()
 
 
-class Rookery(Server):
+class Rookery(Server, rookery.Rookery):
     """This server."""
 
-    def start(self, names: list[str], authority: Authority, people: list[str], federation: str = "", is_signed: bool = True,
-              stream: str = "") -> None:
+    def set_up(self, names: list[str], authority: Authority, people: list[str], federation: str = "", is_signed: bool = True,
+               stream: str = "") -> None:
         tls = ""
         if is_signed:
-            authority.sign(self.domain, self.folder)
-            tls = f'[tls]\ncertificate = "{self.folder}/certificate.pem"\nkey = "{self.folder}/key.pem"'
-        config = self.folder / "rookery.toml"
-        config.write_text(CONFIG.format(**self.values(), tls=tls, stream=stream, names=names, authorities=authority.certificate, federation=federation))
-        command = self.command = [str(rookery()), "--config", str(config)]
-        for name in people:
-            subprocess.run([*command, "user", "add", f"{name}@{self.domain}"], input=PASSWORD.encode(), check=True, capture_output=True)
-        self.begin(command)
-
-    def is_ready(self) -> bool:
-        """The listener for clients opens before the one for servers."""
-        try:
-            urllib.request.urlopen(f"http://127.0.0.1:{self.ops}/readyz", timeout=1).close()
-        except OSError:
-            return False
-        return True
-
-    def ask(self, *arguments: str) -> str:
-        """What a command says that has to succeed."""
-        return subprocess.run([*self.command, *arguments], check=True, capture_output=True, text=True).stdout
+            authority.sign(self.domain, self.directory)
+            tls = f'[tls]\ncertificate = "{self.directory}/certificate.pem"\nkey = "{self.directory}/key.pem"'
+        self.config.write_text(CONFIG.format(**vars(self), tls=tls, stream=stream, names=names, authorities=authority.certificate, federation=federation))
+        self.override({"listener.c2s_tls.address": []})
+        self.add_accounts(f"{name}@{self.domain}" for name in people)
+        self.start()
 
     def streams(self, domain: str) -> list[dict]:
         """Those with the server of a domain."""
-        return json.loads(self.ask("s2s", "list", "--json", domain))
+        return json.loads(self.ctl("s2s", "list", "--json", domain))
 
     def check(self, domain: str) -> subprocess.CompletedProcess:
         """What an operator sees who asks how far a stream comes."""
-        return subprocess.run([*self.command, "s2s", "check", domain], capture_output=True, text=True)
+        return self.attempt(*self.command_line("s2s", "check", domain))

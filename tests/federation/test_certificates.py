@@ -39,8 +39,8 @@ class Certificates(Meeting):
         cls.addClassCleanup(cls.names.close)
         cls.capulet, cls.verona = (Rookery(f"{name}.example", path) for name in ("capulet", "verona"))
         for server, more in ((cls.capulet, ""), (cls.verona, "\ndialback = false")):
-            cls.addClassCleanup(server.end)
-            server.start([cls.names.address], authority, ["juliet"], LOOPBACK + more)
+            cls.addClassCleanup(server.kill)
+            server.set_up([cls.names.address], authority, ["juliet"], LOOPBACK + more)
 
     async def asyncSetUp(self):
         await super().asyncSetUp()

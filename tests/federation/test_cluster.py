@@ -1,7 +1,6 @@
 """Another server talks with a cluster, and nodes die."""
 
 import asyncio
-import subprocess
 import time
 from xml.etree.ElementTree import Element
 
@@ -23,14 +22,14 @@ class Nodes(UnderLoad):
         cls.cluster, cls.montague = Cluster("capulet.example", path), Rookery("montague.example", path)
         cls.wire = Wire(cls.montague.servers).lay_apart()
         names = NameServer("127.0.0.1", 0, with_services(cls.cluster, cls.montague) | {"montague.example": cls.wire.port})
-        for end in (names.close, cls.cluster.end, cls.montague.end):
+        for end in (names.close, cls.cluster.close, cls.montague.close):
             cls.addClassCleanup(end)
-        cls.cluster.start([names.address], authority, ["juliet", "nurse", *WRITERS])
-        cls.montague.start([names.address], authority, ["romeo", *WRITERS], LOOPBACK)
+        cls.cluster.set_up([names.address], authority, ["juliet", "nurse", *WRITERS])
+        cls.montague.set_up([names.address], authority, ["romeo", *WRITERS], LOOPBACK)
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
-        await asyncio.to_thread(self.cluster.mend)
+        await asyncio.to_thread(self.cluster.start)
 
     async def open_room(self, host: Person) -> str:
         room = f"orchard{free_port()}@conference.{host.boundjid.domain}"
@@ -48,7 +47,7 @@ class Nodes(UnderLoad):
         owner = await asyncio.to_thread(self.cluster.with_stream, "montague.example", "out")
         other = self.cluster.without(owner)[0]
         [stream] = [it for it in await asyncio.to_thread(other.streams, "montague.example") if it["direction"] == "out"]
-        closed = await asyncio.to_thread(other.ask, "s2s", "close", "montague.example", "--node", str(stream["node"]))
+        closed = await asyncio.to_thread(other.ctl, "s2s", "close", "montague.example", "--node", str(stream["node"]))
         self.assertRegex(closed, r"^closing [1-9]")
         juliet.send_message(ROMEO, "good morrow", mtype="chat")
         await romeo.hear("chat")
@@ -89,7 +88,7 @@ class Nodes(UnderLoad):
         await romeo["xep_0060"].create_node(service, "spammers")
         await romeo["xep_0060"].publish(service, "spammers", id="tybalt@montague.example", payload=reason)
         for node in self.cluster.nodes:
-            config = node.folder / "rookery.toml"
+            config = node.config
             config.write_text(config.read_text().replace("[federation]", f'[federation]\nblock_list_nodes = ["{service}/spammers"]'))
         await self.are_listed(1)
         await romeo["xep_0060"].publish(service, "spammers", id="sampson@montague.example", payload=reason)
@@ -99,7 +98,7 @@ class Nodes(UnderLoad):
         """Waits until each node has so many. One that has missed the list asks for it after a while."""
         deadline = time.monotonic() + 2 * PATIENCE
         for node in self.cluster.nodes:
-            while f"rookery_s2s_block_list_entries {entries}\n" not in self.cluster.ask(node, "metrics"):
+            while f"rookery_s2s_block_list_entries {entries}\n" not in node.metrics():
                 self.assertLess(time.monotonic(), deadline)
                 await asyncio.sleep(0.1)
 
@@ -114,7 +113,7 @@ class Nodes(UnderLoad):
         await romeo.hear()
         dies = self.cluster.with_stream("montague.example", "out")
         self.cluster.way.to = dies.servers
-        subprocess.run([*self.montague.command, "s2s", "close", "capulet.example"], check=True, capture_output=True)
+        self.montague.ctl("s2s", "close", "capulet.example")
         romeo.send_message(nurse.boundjid.bare, "good night")
         await nurse.hear()
         self.assertIs(self.cluster.with_stream("montague.example", "in"), dies)
@@ -135,19 +134,19 @@ class Nodes(UnderLoad):
         # What the node has for the other server stays in its stream, while the next node could make a new one.
         with self.wire.holding():
             await asyncio.sleep(0.2)
-            ends.process.terminate()
+            ends.child.terminate()
             await asyncio.sleep(1)
         await writing
         await asyncio.wait_for(asyncio.gather(*(writer.is_answered() for writer in writers)), PATIENCE)
-        await asyncio.to_thread(ends.process.wait)
+        await asyncio.to_thread(ends.child.wait)
         await self.check({romeo: writers})
 
     async def test_contacts_on_another_server_lose_an_account_that_is_deleted_wherever_its_home_is(self):
         romeo = await self.person("romeo", self.montague)
         for node in self.cluster.nodes:
-            await asyncio.to_thread(node.ask, "user", "add", "mercutio@capulet.example", "--password", PASSWORD)
+            await asyncio.to_thread(node.ctl, "user", "add", "mercutio@capulet.example", "--password", PASSWORD)
             await self.befriend(await self.person("mercutio", node), romeo)
-            await asyncio.to_thread(node.ask, "user", "delete", "mercutio@capulet.example")
+            await asyncio.to_thread(node.ctl, "user", "delete", "mercutio@capulet.example")
             await romeo.lose("mercutio@capulet.example")
 
     async def test_a_room_of_another_server_is_told_who_died_with_a_node_rfc6121_s4_6_3(self):

@@ -15,10 +15,10 @@ class Clusters(UnderLoad):
         path, authority = begin(cls.addClassCleanup)
         cls.capulet, cls.montague = (Cluster(f"{name}.example", path) for name in ("capulet", "montague"))
         names = NameServer("127.0.0.1", 0, with_services(cls.capulet, cls.montague))
-        for end in (names.close, cls.capulet.end, cls.montague.end):
+        for end in (names.close, cls.capulet.close, cls.montague.close):
             cls.addClassCleanup(end)
         for cluster, listener in ((cls.capulet, "juliet"), (cls.montague, "romeo")):
-            cluster.start([names.address], authority, [listener, *WRITERS])
+            cluster.set_up([names.address], authority, [listener, *WRITERS])
 
     async def test_nothing_is_lost_reordered_or_doubled_when_a_node_with_a_stream_dies(self):
         juliet = await self.person("juliet", self.capulet.nodes[0])
@@ -33,4 +33,4 @@ class Clusters(UnderLoad):
         to = dict.fromkeys(here, romeo.boundjid.bare) | dict.fromkeys(there, juliet.boundjid.bare)
         await self.kill_under_load(self.capulet, dies, to)
         await self.check({romeo: here, juliet: there})
-        await asyncio.to_thread(self.capulet.mend)
+        await asyncio.to_thread(self.capulet.start)

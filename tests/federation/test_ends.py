@@ -12,27 +12,27 @@ class Ends(Meeting):
     async def asyncSetUp(self):
         await super().asyncSetUp()
         self.capulet, self.montague, names, authority = self.two_servers()
-        self.capulet.start(names, authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
-        self.montague.start(names, authority, ["romeo"], LOOPBACK)
+        self.capulet.set_up(names, authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
+        self.montague.set_up(names, authority, ["romeo"], LOOPBACK)
         self.juliet, self.romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
 
     async def start_again(self, server: Rookery) -> None:
-        await asyncio.to_thread(server.end)
-        await asyncio.to_thread(server.begin, server.command)
+        await asyncio.to_thread(server.kill)
+        await asyncio.to_thread(server.start)
 
     async def test_contacts_here_and_there_lose_an_account_that_is_deleted(self):
         contacts = (self.romeo, await self.person("nurse", self.capulet))
         for contact in contacts:
             await self.befriend(self.juliet, contact)
-        await asyncio.to_thread(self.capulet.ask, "user", "delete", "juliet@capulet.example")
+        await asyncio.to_thread(self.capulet.ctl, "user", "delete", "juliet@capulet.example")
         for contact in contacts:
             await contact.lose("juliet@capulet.example")
 
     async def test_contacts_see_people_go_when_their_server_ends_rfc6121_s4_5_2(self):
         await self.befriend(self.juliet, self.romeo)
         # Their last presence needs a new stream.
-        await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
-        self.capulet.process.terminate()
+        await asyncio.to_thread(self.capulet.ctl, "s2s", "close", "montague.example")
+        self.capulet.child.terminate()
         await self.romeo.miss(self.juliet.boundjid.full)
 
     async def test_rooms_are_told_at_the_next_login_who_was_lost_in_a_crash_rfc6121_s4_6_3(self):
@@ -52,7 +52,7 @@ class Ends(Meeting):
         self.assertEqual(said, "alone")
 
     async def test_dialback_is_switched_off_for_one_domain(self):
-        config = self.montague.folder / "rookery.toml"
+        config = self.montague.config
         config.write_text(config.read_text() + 'require_certificate = ["capulet.example"]\n')
         await self.start_again(self.montague)
         for server, other, reason in ((self.capulet, self.montague, "not-authorized"), (self.montague, self.capulet, "dialback is not allowed")):

@@ -57,8 +57,8 @@ class Followers(Meeting):
     async def asyncSetUp(self):
         await super().asyncSetUp()
         self.capulet, self.montague, names, authority = self.two_servers()
-        self.capulet.start(names, authority, ["juliet"], LOOPBACK)
-        self.montague.start(names, authority, ["romeo", "service"], LOOPBACK)
+        self.capulet.set_up(names, authority, ["juliet"], LOOPBACK)
+        self.montague.set_up(names, authority, ["romeo", "service"], LOOPBACK)
         self.juliet = await self.app("juliet", self.capulet)
         self.service = await self.app("service", self.montague)
 

@@ -116,7 +116,7 @@ class Interop(Meeting):
         cls.names = FlakyNames()
         cls.addClassCleanup(cls.names.close)
         cls.server = Rookery(OURS, cls.folder)
-        cls.addClassCleanup(cls.server.end)
+        cls.addClassCleanup(cls.server.kill)
         cls.names.place(OURS, cls.server.servers)
         (cls.folder / "blocked").touch()
         wanted = "subjectAltName=DNS:second.example\nextendedKeyUsage=serverAuth"
@@ -129,7 +129,7 @@ class Interop(Meeting):
             guests=GUESTS,
             open_guests=OPEN_GUESTS,
         )
-        cls.server.start([cls.names.address], authority, ["juliet", "nurse"], settings)
+        cls.server.set_up([cls.names.address], authority, ["juliet", "nurse"], settings)
 
     def context(self, domain, is_server=False):
         return presenting(self.office.issue(domain, Wanted((domain,))), self.office.key, is_server)
@@ -169,14 +169,12 @@ class Interop(Meeting):
         return stream, bound[0][0].text
 
     async def command(self, *arguments):
-        command = [*self.server.command, *arguments]
-        return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+        return await asyncio.to_thread(self.server.attempt, *self.server.command_line(*arguments))
 
     async def logged(self, *words):
         """Waits for a log line with all these words."""
-        log = Path(self.server.folder / "output")
         async with asyncio.timeout(PATIENCE):
-            while not any(all(word in line for word in words) for line in log.read_text().splitlines()):
+            while not any(all(word in line for word in words) for line in self.server.output().splitlines()):
                 await asyncio.sleep(0.05)
 
     async def test_the_header_selects_the_certificate_without_sni_rfc6120_s5_4_3_1(self):
@@ -376,7 +374,7 @@ class Interop(Meeting):
     async def test_check_config_names_the_services_that_acme_does_not_order(self):
         config = self.folder / "acme.toml"
         config.write_text(ACME.format(folder=self.folder, host=OURS))
-        command = [self.server.command[0], "check-config", str(config)]
+        command = [self.server.binary, "check-config", str(config)]
         warnings = (await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)).stderr
         self.assertIn(f"will not name pubsub.{OURS}", warnings)
         self.assertNotIn(f"conference.{OURS}", warnings)

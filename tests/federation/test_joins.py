@@ -1,7 +1,6 @@
 """Many joins at once from another server."""
 
 import signal
-import urllib.request
 
 from names import NameServer
 from others import NAMES, Prosody
@@ -27,12 +26,12 @@ class Joins(Meeting):
         # Unlike Rookery, Prosody does not pace its clients' joins.
         capulet, montague = Rookery("capulet.example", path), Prosody("montague.example", path)
         for server in (capulet, montague):
-            self.addCleanup(server.end)
+            self.addCleanup(server.kill)
             for domain in (server.domain, f"conference.{server.domain}"):
                 names.place(domain, server.servers, service="xmpp-server")
         settings = f"{LOOPBACK}\nqueue_bytes = {ROOMS * len(BODY) // 2}"
-        capulet.start([names.address], authority, ["juliet"], settings)
-        montague.start(authority, ["romeo"], insists=True)
+        capulet.set_up([names.address], authority, ["juliet"], settings)
+        montague.set_up(authority, ["romeo"], insists=True)
         juliet, romeo = await self.person("juliet", capulet), await self.person("romeo", montague)
         rooms = [f"room{it}@conference.capulet.example" for it in range(ROOMS)]
         unlock = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'/></query>"
@@ -43,11 +42,10 @@ class Joins(Meeting):
             await juliet.hear("groupchat")
         await romeo["xep_0030"].get_info(rooms[0])
         # The joins collect in the socket, and are read together.
-        capulet.process.send_signal(signal.SIGSTOP)
+        capulet.child.send_signal(signal.SIGSTOP)
         for room in rooms:
             join(romeo, room)
         await romeo["xep_0030"].get_info(montague.domain)
-        capulet.process.send_signal(signal.SIGCONT)
+        capulet.child.send_signal(signal.SIGCONT)
         self.assertCountEqual([(await romeo.hear("groupchat"))["from"].bare for _ in rooms], rooms)
-        with urllib.request.urlopen(f"http://127.0.0.1:{capulet.ops}/metrics") as page:
-            self.assertRegex(page.read().decode(), r"\nrookery_s2s_pauses_total [1-9]")
+        self.assertRegex(capulet.metrics(), r"\nrookery_s2s_pauses_total [1-9]")

@@ -24,11 +24,11 @@ class Lists(Meeting):
     async def asyncSetUp(self):
         await super().asyncSetUp()
         self.capulet, self.montague, names, authority = self.two_servers()
-        self.list = self.capulet.folder / "blocked"
+        self.list = self.capulet.directory / "blocked"
         self.list.write_text("# nobody\n")
         self.settings = SETTINGS.format(list=self.list, denied="deny = []")
-        self.capulet.start(names, authority, ["juliet"], self.settings)
-        self.montague.start(names, authority, ["romeo"], LOOPBACK)
+        self.capulet.set_up(names, authority, ["juliet"], self.settings)
+        self.montague.set_up(names, authority, ["romeo"], LOOPBACK)
 
     async def says(self, sender: Person, recipient: Person) -> str | None:
         """Nothing when a message arrives, else why it does not."""
@@ -56,7 +56,7 @@ class Lists(Meeting):
         await self.until("policy-violation", romeo, juliet)
         self.list.write_text("")
         await self.until(None, romeo, juliet)
-        config = self.capulet.folder / "rookery.toml"
+        config = self.capulet.config
         config.write_text(config.read_text().replace("deny = []", 'deny = ["montague.example"]'))
         await self.until("remote-server-not-found", juliet, romeo)
 
@@ -85,7 +85,7 @@ class Lists(Meeting):
         reason = Element("{urn:xmpp:reporting:1}report", reason="urn:xmpp:reporting:spam")
         named = sha256(romeo.boundjid.bare.encode()).hexdigest()
         await lists.publish(service, "spammers", id=named, payload=reason)
-        config = self.capulet.folder / "rookery.toml"
+        config = self.capulet.config
         config.write_text(config.read_text().replace("deny = []", f'block_list_nodes = ["{service}/spammers"]'))
         await self.until("policy-violation", romeo, juliet)
         await lists.retract(service, "spammers", named, notify=True)
@@ -105,8 +105,8 @@ class Lists(Meeting):
     async def test_an_operator_sees_and_ends_streams(self):
         juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
         self.assertIsNone(await self.says(juliet, romeo))
-        listed = await asyncio.to_thread(self.capulet.ask, "s2s", "list", "montague.example")
+        listed = await asyncio.to_thread(self.capulet.ctl, "s2s", "list", "montague.example")
         self.assertRegex(listed, r"montague.example +out +0 +127.0.0.1:\d+ +capulet.example")
-        closed = await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
+        closed = await asyncio.to_thread(self.capulet.ctl, "s2s", "close", "montague.example")
         self.assertRegex(closed, r"^closing (1 stream|2 streams)")
         self.assertIsNone(await self.says(juliet, romeo))

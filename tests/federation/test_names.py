@@ -78,8 +78,8 @@ class Names(Meeting):
         cls.capulet, cls.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
         direct, silent = f'\ntls_address = ["127.0.0.1:{cls.montague.direct}"]', "127.0.0.1:%d" % dead.getsockname()[1]
         for server, names, more in ((cls.capulet, [], ""), (cls.montague, [silent], direct)):
-            cls.addClassCleanup(server.end)
-            server.start([*names, cls.names.address], authority, ["juliet"], LOOPBACK + more)
+            cls.addClassCleanup(server.kill)
+            server.set_up([*names, cls.names.address], authority, ["juliet"], LOOPBACK + more)
 
     async def asyncSetUp(self):
         await super().asyncSetUp()

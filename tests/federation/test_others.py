@@ -16,7 +16,7 @@ def close(ours: Rookery, theirs: Other) -> None:
     deadline = time.monotonic() + PATIENCE
     while any(stream["address"] for stream in ours.streams(theirs.domain)):
         assert time.monotonic() < deadline, f"the streams with {theirs.domain} do not close"
-        ours.ask("s2s", "close", theirs.domain)
+        ours.ctl("s2s", "close", theirs.domain)
         time.sleep(0.2)
 
 
@@ -35,13 +35,13 @@ class WithAnother:
         def pair(name: str, by_certificates: bool, is_direct: bool = False) -> tuple[Rookery, Other]:
             ours, theirs = Rookery(f"ours.{name}.example", path), cls.kind(f"theirs.{name}.example", path)
             for server in (ours, theirs):
-                cls.addClassCleanup(server.end)
+                cls.addClassCleanup(server.kill)
                 port, service = (server.direct, "xmpps-server") if is_direct else (server.servers, "xmpp-server")
                 for domain in (server.domain, f"conference.{server.domain}"):
                     names.place(domain, port, service=service)
             settings = f'{LOOPBACK}\ntls_address = ["127.0.0.1:{ours.direct}"]\ndialback = {str(not by_certificates).lower()}'
-            ours.start([names.address], authority, OURS, settings, is_signed=by_certificates)
-            theirs.start(authority if by_certificates else Authority(path / "unknown", role="unknown"), THEIRS, insists=by_certificates)
+            ours.set_up([names.address], authority, OURS, settings, is_signed=by_certificates)
+            theirs.set_up(authority if by_certificates else Authority(path / "unknown", role="unknown"), THEIRS, insists=by_certificates)
             return ours, theirs
 
         cls.certificates, cls.keys, cls.direct = pair("certificates", True), pair("keys", False), pair("direct", True, is_direct=True)

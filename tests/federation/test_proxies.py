@@ -2,7 +2,6 @@
 
 import asyncio
 import unittest
-import urllib.request
 
 from peer import STREAM, Stream
 from stage import Rookery, begin
@@ -28,8 +27,8 @@ class Proxies(unittest.IsolatedAsyncioTestCase):
     def setUp(self):
         folder, authority = begin(self.addCleanup)
         self.server = Rookery(OURS, folder)
-        self.addCleanup(self.server.end)
-        self.server.start(["127.0.0.1:9"], authority, [], SETTINGS)
+        self.addCleanup(self.server.kill)
+        self.server.set_up(["127.0.0.1:9"], authority, [], SETTINGS)
 
     async def is_served(self, header: bytes, source: str = "127.0.0.1") -> bool:
         """Whether a connection that begins with this header gets stream features. It stays open."""
@@ -53,8 +52,7 @@ class Proxies(unittest.IsolatedAsyncioTestCase):
         self.addCleanup(silent.close)
         self.assertFalse(await self.is_served(b""))
         self.assertTrue(await self.is_served(version_1(1)))
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.server.ops}/metrics") as page:
-            metrics = page.read().decode()
+        metrics = self.server.metrics()
         self.assertRegex(metrics, r'rookery_s2s_attempts_total\{direction="in",outcome="proxy_header"\} [12]')
 
     async def test_a_header_from_any_other_address_is_refused(self):

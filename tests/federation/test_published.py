@@ -40,9 +40,9 @@ class Published(Meeting):
         keys = cls.names.write_key(path / "keys")
         cls.servers = [Rookery(f"{name}.example", path) for name in ("capulet", "montague")]
         for server, dialback in zip(cls.servers, ("false", "true")):
-            cls.addClassCleanup(server.end)
+            cls.addClassCleanup(server.kill)
             settings = f'{LOOPBACK}\ndnssec = true\ndnssec_keys = "{keys}"\ndialback = {dialback}'
-            server.start([cls.names.address], cls.authority, ["juliet"], settings)
+            server.set_up([cls.names.address], cls.authority, ["juliet"], settings)
 
     async def test_certificates_are_those_that_the_domain_publishes_rfc7673_s4(self):
         heard = {}

@@ -22,14 +22,14 @@ class Servers(Meeting):
         ports = {"silent.example": cls.silent.getsockname()[1]}
         for server in (cls.capulet, cls.montague, cls.verona):
             ports |= {server.domain: server.servers, f"conference.{server.domain}": server.servers}
-            cls.addClassCleanup(server.end)
+            cls.addClassCleanup(server.kill)
         cls.wire = Wire(cls.montague.servers)
         ports["montague.example"] = cls.wire.port
         names = NameServer("127.0.0.1", 0, ports)
         cls.addClassCleanup(names.close)
-        cls.capulet.start([names.address], authority, ["juliet", "nurse"], LOOPBACK)
-        cls.montague.start([names.address], authority, ["romeo"], LOOPBACK, is_signed=False)
-        cls.verona.start([names.address], authority, ["escalus"], "dialback = false", stream="max_stanza_bytes = 10000")
+        cls.capulet.set_up([names.address], authority, ["juliet", "nurse"], LOOPBACK)
+        cls.montague.set_up([names.address], authority, ["romeo"], LOOPBACK, is_signed=False)
+        cls.verona.set_up([names.address], authority, ["escalus"], "dialback = false", stream="max_stanza_bytes = 10000")
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
@@ -69,7 +69,7 @@ class Servers(Meeting):
     async def test_a_domain_answers_that_the_stream_of_another_one_cannot_speak_for(self):
         juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
         for server, domain in ((self.capulet, "montague.example"), (self.montague, "capulet.example")):
-            await asyncio.to_thread(server.ask, "s2s", "close", domain)
+            await asyncio.to_thread(server.ctl, "s2s", "close", domain)
         for sender, recipient in ((juliet, romeo), (romeo, juliet)):
             sender.send_message(recipient.boundjid.bare, "hist")
             await recipient.hear()
@@ -86,8 +86,8 @@ class Servers(Meeting):
 
     async def test_what_is_large_arrives_from_who_has_proved_himself_by_a_key(self):
         juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
-        await asyncio.to_thread(self.montague.ask, "s2s", "close", "capulet.example")
-        await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
+        await asyncio.to_thread(self.montague.ctl, "s2s", "close", "capulet.example")
+        await asyncio.to_thread(self.capulet.ctl, "s2s", "close", "montague.example")
         romeo.send_message(juliet.boundjid.bare, "x" * 20_000)
         self.assertEqual(len((await juliet.hear())["body"]), 20_000)
 
@@ -133,7 +133,7 @@ class Servers(Meeting):
         self.assertIn("refused to authenticate our domain", refused.stderr)
 
     async def test_nobody_is_looked_for_in_private_networks(self):
-        await asyncio.to_thread(self.capulet.ask, "s2s", "close", "verona.example")
+        await asyncio.to_thread(self.capulet.ctl, "s2s", "close", "verona.example")
         escalus = await self.person("escalus", self.verona)
         escalus.send_message("juliet@capulet.example", "come")
         self.assertEqual((await escalus.hear("error"))["error"]["condition"], "remote-server-not-found")

@@ -36,10 +36,10 @@ class SmimeWithProsody(Meeting):
         cls.addClassCleanup(names.close)
         cls.rookery, cls.prosody = Rookery("capulet.example", path), Prosody("montague.example", path)
         for server in (cls.rookery, cls.prosody):
-            cls.addClassCleanup(server.end)
+            cls.addClassCleanup(server.kill)
             names.place(server.domain, server.servers)
-        cls.rookery.start([names.address], cls.authority, ["juliet"], LOOPBACK)
-        cls.prosody.start(cls.authority, ["romeo"], insists=True)
+        cls.rookery.set_up([names.address], cls.authority, ["juliet"], LOOPBACK)
+        cls.prosody.set_up(cls.authority, ["romeo"], insists=True)
         cls.authority.sign("user.example", path)
         cls.certificate, cls.key = path / "certificate.pem", path / "key.pem"
 

@@ -104,8 +104,8 @@ class Strangers(Meeting):
         cls.names = NameServer("127.0.0.1", 0, {})
         cls.addClassCleanup(cls.names.close)
         cls.capulet = Rookery(OURS, path)
-        cls.addClassCleanup(cls.capulet.end)
-        cls.capulet.start([cls.names.address], authority, ["juliet"], LOOPBACK)
+        cls.addClassCleanup(cls.capulet.kill)
+        cls.capulet.set_up([cls.names.address], authority, ["juliet"], LOOPBACK)
 
     def context(self, name: str, is_server: bool = False) -> ssl.SSLContext:
         return presenting(self.office.issue(name, Wanted((name,))), self.office.key, is_server)

@@ -1,12 +1,11 @@
 """A real Prometheus gets an answer to every question from real servers, and no alert fires while they are well."""
 
 import math
-import tempfile
 import unittest
-from pathlib import Path
 
-from live import Setup, cluster
+from live import Prometheus, cluster, server, talk
 from promql import Expression
+from pykit.postgres import Postgres
 from sources import catalogue, in_dashboards, in_documents, in_rules, rules
 
 COMPONENT = '[[component]]\nname = "irc.example.org"\nsecret = "only for this test"\n'
@@ -21,15 +20,13 @@ NEED_A_FAST_MACHINE = "RookeryMessagesSlow|RookeryOverloaded|RookeryNodeSlow|Roo
 class Live(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        folder = tempfile.TemporaryDirectory()
-        cls.addClassCleanup(folder.cleanup)
-        cls.setup = Setup(Path(folder.name))
-        cls.addClassCleanup(cls.setup.end)
-        clients, metrics = cls.setup.rookery("alone", COMPONENT)
-        nodes = cluster(cls.setup)
-        cls.setup.watch({"alone": [metrics], "cluster": [port for _, port in nodes]})
-        cls.setup.talk("alone", clients)
-        cls.setup.talk("node-0", nodes[0][0])
+        alone = cls.enterClassContext(server(COMPONENT))
+        nodes = cls.enterClassContext(cluster(cls.enterClassContext(Postgres()))).nodes
+        cls.setup = Prometheus()
+        cls.addClassCleanup(cls.setup.close)
+        cls.setup.watch({"alone": [alone], "cluster": nodes})
+        talk(alone)
+        talk(nodes[0])
         cls.setup.freeze()
 
     def test_all_rules_and_documents_get_an_answer(self):
