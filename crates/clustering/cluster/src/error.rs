@@ -50,8 +50,8 @@ pub enum ClusterError {
     /// Another node of the cluster runs a version that this one cannot work with, although their protocol version is
     /// the same.
     #[error(
-        "the node at {address} runs Rookery 0.0.2, which cannot run beside this version: upgrade all nodes to \
-         0.1.0 first, or stop all nodes before you start this version (docs/operations/upgrading.md)"
+        "the node at {address} runs Rookery 0.1.0 or older, which cannot run beside this version: upgrade one \
+         version at a time, or stop all nodes before you start this version (docs/operations/upgrading.md)"
     )]
     UnsupportedPeer {
         /// The other node's address.

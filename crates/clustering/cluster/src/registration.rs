@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{MemberId, NodeProcessId, RoutingCommand, RoutingCommandResult};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -20,16 +21,17 @@ use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::member::RaftMember;
 use crate::node::{ClusterNodeSettings, VERSIONS};
+use crate::peer_api::PeerRpcClient;
 use crate::raft::NodeAddress;
 use crate::retry::StartupStepBackoff;
-use crate::{lease, reform};
+use crate::{forwarding, lease, reform};
 
 /// If a starting node's Raft proposal is not committed within this time, the node asks its peers
 /// for the current leader and node addresses. The values on its own disk may be outdated.
 const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 
-/// How long start-up waits for the followers when it announces this node's address to them.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long start-up waits for a peer to show its version.
+const VERSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node process that is registered in the Raft log, and when its registration was proposed.
 struct RegisteredNodeProcess {
@@ -122,7 +124,7 @@ impl NodeProcessRegistrar<'_> {
         let (answer, proposed_at) = self.commit(&register).await?;
         match answer {
             RoutingCommandResult::Registered(run) => {
-                self.announce_to_followers(&register).await;
+                self.check_peer_versions(run).await?;
                 Ok(RegisteredNodeProcess { run, proposed_at })
             }
             RoutingCommandResult::Refused(refusal) => Err(ClusterError::Refused(refusal)),
@@ -130,22 +132,28 @@ impl NodeProcessRegistrar<'_> {
         }
     }
 
-    /// Tells the followers this node's address, by sending them its `Register` command. Only the
-    /// leader accepts commands, but a follower records the caller's address before it refuses.
-    ///
-    /// A follower of version 0.0.2 learns a new address only this way. It then calls this node, which
-    /// refuses to start beside it.
-    async fn announce_to_followers(&self, register: &RoutingCommand) {
-        let member = self.member;
-        let (command, members) = (Bytes::from(register.encode()), member.table.members());
-        let leader = member.leader().map(|(id, _)| id);
-        let is_follower = |id: u64| id != member.identity.member && Some(id) != leader;
-        let followers = members
+    /// Fails if a running peer is too old. Only its answer to a forwarding stream shows that. A peer that does not
+    /// answer passes.
+    async fn check_peer_versions(&self, run: NodeProcessId) -> Result<(), ClusterError> {
+        let (peers, members) = (
+            &self.member.peers.for_run(run.0),
+            self.member.table.members(),
+        );
+        let check = |address: String| async move {
+            let first = async {
+                let answers = peers.forward(&address, stream::pending().boxed());
+                answers.await.ok()?.next().await?.ok()
+            };
+            match timeout(VERSION_CHECK_TIMEOUT, first).await {
+                Ok(Some(first)) => forwarding::check_version(&address, &first),
+                _ => Ok(()),
+            }
+        };
+        let running = members
             .iter()
-            .filter(|(id, it)| is_follower(id.0) && it.run.is_some());
-        let calls =
-            followers.map(|(id, it)| member.peers.propose(id.0, &it.address, command.clone()));
-        drop(timeout(INTRODUCTION_TIMEOUT, join_all(calls)).await);
+            .filter(|(id, it)| id.0 != self.member.identity.member && it.run.is_some());
+        let checks = running.map(|(id, it)| check(peers.address(id.0, &it.address)));
+        try_join_all(checks).await.map(drop)
     }
 
     /// Commits a command to the Raft log during start-up, and waits until this node has applied it. Returns its result

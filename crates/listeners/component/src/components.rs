@@ -207,17 +207,19 @@ impl ComponentRegistry {
         owns.unwrap_or_default()
     }
 
-    /// Lets `write` move queued stanzas to the socket buffer. False if the queue is empty or the connection was replaced.
+    /// Appends queued stanzas to the connection's buffer. False if the queue is empty or the connection was replaced.
     pub(crate) fn write(
         &self,
         component: &str,
         connection: ComponentConnectionId,
-        write: impl FnOnce(&mut ComponentQueue),
+        before: u64,
+        buffer: &mut Vec<u8>,
+        piece: usize,
     ) -> bool {
         let wrote = self.with_outbox(component, |link| {
             let writes = link.queue.owner() == Some(connection) && !link.queue.is_empty();
             if writes {
-                write(&mut link.queue);
+                link.queue.write(before, buffer, piece);
             }
             writes
         });

@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 
 use rookery_delivery::ServiceStanza;
-use rookery_stanza::{Stanza, StanzaType};
+use rookery_extension::PRIVILEGE;
+use rookery_stanza::{Stanza, StanzaType, ns};
 
 /// The maximum number of stanzas and bytes queued for one component.
 #[derive(Clone, Copy, Debug)]
@@ -85,17 +86,11 @@ impl ComponentQueue {
 
     /// Moves queued stanzas into the connection's write buffer, until the buffer holds at least
     /// `piece` bytes. `before` is the buffer's offset in the connection's output stream.
-    pub(crate) fn write(
-        &mut self,
-        before: u64,
-        buffer: &mut Vec<u8>,
-        piece: usize,
-        mut write: impl FnMut(&Stanza, &mut Vec<u8>),
-    ) {
+    pub(crate) fn write(&mut self, before: u64, buffer: &mut Vec<u8>, piece: usize) {
         while buffer.len() < piece
             && let Some(outward) = self.waiting.pop_front()
         {
-            write(&outward.stanza, buffer);
+            write_stanza(&outward.stanza, buffer);
             let end = before.saturating_add(buffer.len() as u64);
             self.buffered.push_back((end, outward));
         }
@@ -139,13 +134,25 @@ impl ComponentQueue {
     }
 }
 
+/// Serialises a stanza for a component.
+fn write_stanza(stanza: &Stanza, buffer: &mut Vec<u8>) {
+    if stanza.is_error() && stanza.has("privilege", PRIVILEGE) {
+        // COMPAT: slixmpp would take an echoed `<privilege/>` for an announcement.
+        let mut error = stanza.clone();
+        error.retain(|it| it.is("error", ns::CLIENT));
+        error.write(buffer);
+    } else {
+        stanza.write(buffer);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
 
     use proptest::prelude::*;
     use rookery_delivery::{SenderCredit, StanzaAndByteCount};
-    use rookery_stanza::{MessageType, Stanza};
+    use rookery_stanza::MessageType;
 
     use super::*;
 
@@ -181,12 +188,30 @@ mod tests {
     }
 
     #[test]
+    fn only_the_bounce_of_a_privileged_message_loses_its_payload() {
+        let gateway = rookery_stanza::Jid::parse("gateway").unwrap();
+        let chat = || Stanza::message(MessageType::Chat).with_from(gateway.clone());
+        let written = |stanza: &Stanza| {
+            let mut buffer = Vec::new();
+            write_stanza(stanza, &mut buffer);
+            String::from_utf8(buffer).unwrap()
+        };
+        let error = rookery_stanza::Condition::InternalServerError.into();
+        let wrapper = chat().with_payload(rookery_extension::wrap_privileged(&chat()));
+        assert!(written(&wrapper).contains(PRIVILEGE));
+        let bounce = written(&wrapper.error_reply(&error).unwrap());
+        assert!(bounce.contains("internal-server-error") && !bounce.contains(PRIVILEGE));
+        let other = chat().with_payload(rookery_xml::Element::new("note", "urn:example"));
+        assert!(written(&other.error_reply(&error).unwrap()).contains("urn:example"));
+    }
+
+    #[test]
     fn only_fully_sent_stanzas_count_as_written() {
         let mut queue = ComponentQueue::new(LIMITS);
         queue.take_over(ComponentConnectionId(1));
         (0..3).for_each(|id| queue.push(message(id)));
         let mut buffer = Vec::new();
-        queue.write(7, &mut buffer, usize::MAX, Stanza::write);
+        queue.write(7, &mut buffer, usize::MAX);
         let end = 7 + buffer.len() as u64;
         assert_eq!(queue.written(end - 1).len(), 2);
         assert_eq!(ids(&queue.abandon()), [2]);
@@ -217,7 +242,7 @@ mod tests {
             }
             queue.push(outward);
             if id == 0 {
-                queue.write(0, &mut Vec::new(), usize::MAX, Stanza::write);
+                queue.write(0, &mut Vec::new(), usize::MAX);
             }
         }
         assert_eq!(ids(&queue.take_overdue()), [1]);
@@ -234,7 +259,7 @@ mod tests {
         let mut queue = ComponentQueue::new(LIMITS);
         assert_eq!(queue.take_over(ComponentConnectionId(1)), None);
         (0..2).for_each(|id| queue.push(message(id)));
-        queue.write(0, &mut Vec::new(), usize::MAX, Stanza::write);
+        queue.write(0, &mut Vec::new(), usize::MAX);
         queue.push(message(2));
         assert_eq!(
             queue.take_over(ComponentConnectionId(2)),
@@ -258,7 +283,7 @@ mod tests {
                     }
                     1 => {
                         let mut buffer = Vec::new();
-                        queue.write(sent, &mut buffer, amount, Stanza::write);
+                        queue.write(sent, &mut buffer, amount);
                         sent += buffer.len() as u64;
                     }
                     2 => {

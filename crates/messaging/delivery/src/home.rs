@@ -33,7 +33,7 @@ pub struct BindRequest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BindParams {
     /// When the client connected, in Unix milliseconds. `None` for a session that the server opens itself, which no
-    /// revocation or ban affects. Only release 0.1.0 compares the time.
+    /// revocation or ban affects. The time itself is not compared.
     pub connected_at: Option<u64>,
     /// The account's credential version when the client authenticated. The bind is refused if it has changed.
     pub credential_version: Option<u64>,

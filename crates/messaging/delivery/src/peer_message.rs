@@ -231,8 +231,10 @@ pub trait ClusterPeerRouting: Send + Sync + fmt::Debug {
     /// binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
-    /// Whether `node` runs version 0.1.0, which ignores the confirmations that a session carries for moving ones.
-    fn ignores_move_confirmations(&self, node: NodeId) -> bool;
+    /// Whether `node` ignores the confirmations that a session carries for moving ones. No supported peer does.
+    fn ignores_move_confirmations(&self, _node: NodeId) -> bool {
+        false
+    }
 
     /// Whether any node of the cluster is serving clients. If none is, all are stopping or
     /// starting, and may have saved their sessions to disk.

@@ -12,8 +12,8 @@ pub const PRIVILEGE: &str = "urn:xmpp:privilege:2";
 /// The namespace of component streams (XEP-0114).
 const COMPONENT_NS: &str = "jabber:component:accept";
 
-/// The type of a wrapper on its way to the home of the account that it speaks for. A node of 0.1.0 bounces this type,
-/// and would deliver any other to the account's clients.
+/// The type of a wrapper on its way to the home of the account that it speaks for. A message of this type to a bare JID
+/// never reaches the account's clients (RFC 6121 §8.5.2.1.1).
 const WRAPPER_FOR_HOME: StanzaType = StanzaType::Message(MessageType::Groupchat);
 
 /// The permissions of a privileged component.

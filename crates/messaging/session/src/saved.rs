@@ -66,13 +66,10 @@ struct SavedSessionProto {
     positions: Vec<DeliveredMessageIdProto>,
     #[prost(fixed32, repeated, tag = "10")]
     requests: Vec<u32>,
-    /// Written as 0, and not read. Without it, version 0.1.0 lets duplicate room messages through for a minute.
-    #[prost(uint64, optional, tag = "11")]
-    unordered_until: Option<u64>,
+    // Tag 11 is reserved: versions up to 0.2.0 write it.
     #[prost(message, repeated, tag = "12")]
     deferred: Vec<SenderQueueProto>,
-    /// Cancels `is_over`. Version 0.1.0 knows neither this field nor `deferred`, so it ends a session that is behind
-    /// instead of dropping its stanzas unnoticed.
+    /// Cancels `is_over`. Version 0.2.0 sets both for a session that is behind.
     #[prost(bool, tag = "13")]
     is_only_behind: bool,
     #[prost(message, repeated, tag = "14")]
@@ -141,11 +138,10 @@ impl VersionedRecord for SavedSession {
             management: self.management.to_record(),
             inactive,
             is_away: self.is_away,
-            is_over: self.ends_on_arrival || !self.deferred.is_empty(),
-            is_only_behind: !self.ends_on_arrival && !self.deferred.is_empty(),
+            is_over: self.ends_on_arrival,
+            is_only_behind: false,
             state: self.state.clone(),
             positions: write_positions(&self.positions),
-            unordered_until: Some(0),
             deferred: self.deferred.to_proto(),
             deferred_of_account: self.deferred.account_to_proto(),
             requests: self.requests.to_numbers(),
@@ -272,9 +268,11 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let written = saved(1, Some(1)).to_record();
-        // Since the sample was recorded, field 11 has been added.
-        let expected = [b"\x08\x01\x12\xa7\x01", &GOLDEN[5..], b"\x58\x00"].concat();
-        assert_eq!(written, expected, "{}", written.escape_ascii());
+        assert_eq!(written, GOLDEN, "{}", written.escape_ascii());
+        // Version 0.2.0 also writes field 11.
+        let former = [b"\x08\x01\x12\xa7\x01", &GOLDEN[5..], b"\x58\x00"].concat();
+        let former = SavedSession::from_record(&former).unwrap();
+        assert_eq!(former.to_record(), GOLDEN);
         let read = SavedSession::from_record(GOLDEN).unwrap();
         assert_eq!(read.key, saved(1, None).key);
         assert_eq!(read.management.expires(), Some(1_300_000));
@@ -305,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_behind_ends_only_on_version_0_1_0() {
+    fn a_session_that_is_behind_continues_also_if_version_0_2_0_saved_it() {
         let queue = b"\x0a\x03a@b\x12\x04\x10\x05\x18\x09\x1a\x09\x0a\x05a@b/c\x10\x08";
         let queues = vec![SenderQueueProto::decode(&queue[..]).unwrap()];
         let session = SavedSession {
@@ -313,10 +311,16 @@ mod tests {
             ..saved(0, None)
         };
         let body = session.encode_body();
-        assert!(SavedSessionProto::decode(&*body).unwrap().is_over);
-        let read = SavedSession::decode_body(&body).unwrap();
-        assert!(!read.ends_on_arrival && !read.deferred.is_empty());
-        assert_eq!(read.encode_body(), body);
+        let former = SavedSessionProto {
+            is_over: true,
+            is_only_behind: true,
+            ..SavedSessionProto::decode(&*body).unwrap()
+        };
+        for saved in [&body, &former.encode_to_vec()] {
+            let read = SavedSession::decode_body(saved).unwrap();
+            assert!(!read.ends_on_arrival && !read.deferred.is_empty());
+            assert_eq!(read.encode_body(), body);
+        }
     }
 
     #[test]

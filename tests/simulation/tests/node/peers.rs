@@ -107,10 +107,6 @@ impl ClusterPeerRouting for InstrumentedPeerRouting {
         self.nodes.sessions(account)
     }
 
-    fn ignores_move_confirmations(&self, node: NodeId) -> bool {
-        self.nodes.ignores_move_confirmations(node)
-    }
-
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
         self.nodes.moved_sessions(account)
     }

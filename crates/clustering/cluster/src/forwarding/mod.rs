@@ -48,6 +48,7 @@ pub(crate) use metrics::ForwardingMetrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
 use receiving::PeerInbox;
+pub(crate) use sending::check_version;
 
 /// Size limits of the queue of messages to one other node.
 ///
@@ -197,12 +198,6 @@ impl PeerForwarder {
     /// Returns 0 if that node is down, because its unacknowledged messages are being rerouted.
     pub fn settled(&self, by: NodeId) -> u64 {
         self.existing_queue(by).map_or(0, |queue| queue.settled())
-    }
-
-    /// Whether `node` is known to ignore the confirmations that a session carries for moving ones.
-    pub(crate) fn ignores_move_confirmations(&self, node: NodeId) -> bool {
-        let queue = self.existing_queue(node);
-        queue.is_some_and(|it| it.ignores_move_confirmations.load(Ordering::Acquire))
     }
 
     /// Removes and returns the queued messages that node `from` has reported it will not process.

@@ -35,8 +35,6 @@ pub(super) struct PeerQueue {
     pub(super) flush: AtomicU64,
     /// Whether the peer has sent a flush message, which means that it is about to exit.
     pub(super) is_peer_exiting: AtomicBool,
-    /// Whether the peer's first report lacked `move_confirmations`.
-    pub(super) ignores_move_confirmations: AtomicBool,
     /// Signalled when the queue is closed.
     closed: Notify,
 }
@@ -89,7 +87,6 @@ impl PeerQueue {
             settled: AtomicU64::new(0),
             flush: AtomicU64::new(0),
             is_peer_exiting: AtomicBool::new(false),
-            ignores_move_confirmations: AtomicBool::new(false),
             closed: Notify::new(),
         }
     }
@@ -221,8 +218,6 @@ impl PeerQueue {
     /// Allows the gRPC stream numbered `stream` to start sending. It skips the messages that the peer already has,
     /// according to its `first` report.
     pub(super) fn open(&self, stream: u64, first: &wire::Progress) {
-        self.ignores_move_confirmations
-            .store(!first.move_confirmations, Ordering::Release);
         self.outstanding.lock().open(stream, first);
         let waker = self.posted.lock().waker.take();
         if let Some(waker) = waker {

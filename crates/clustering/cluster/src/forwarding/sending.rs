@@ -84,10 +84,9 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
                 "the peer has restarted, or another node has its address",
             ));
         }
-        if !first.original_indexes {
-            let address = queue.address.to_string();
-            let error = ClusterError::UnsupportedPeer { address };
-            return Err(Status::failed_precondition(error.to_string()));
+        if let Err(error) = check_version(&queue.address, &first) {
+            // The peer has started after this node, and serves clients. Closing the stream would strand their stanzas.
+            tracing::error!("{error}");
         }
         queue.metrics.connected.increment();
         queue.progress(&first);
@@ -98,6 +97,15 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
         Err::<(), _>(ended())
     };
     talk.await.err().unwrap_or_else(|| Status::ok("ended"))
+}
+
+/// Fails if the first progress report of the peer at `address` shows a version that is too old.
+pub(crate) fn check_version(address: &str, first: &wire::Progress) -> Result<(), ClusterError> {
+    if first.move_confirmations {
+        return Ok(());
+    }
+    let address = address.to_owned();
+    Err(ClusterError::UnsupportedPeer { address })
 }
 
 // === impl OutgoingBatchStream ===

@@ -104,7 +104,7 @@ pub(crate) fn detect_failures(
 /// `None` if the process is declared dead first.
 ///
 /// Also waits until connections to and from each peer work. A node with a one-way connection would
-/// be declared dead soon after it had accepted its first clients. Fails if a peer's version is too old.
+/// be declared dead soon after it had accepted its first clients.
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: NodeProcessId,
@@ -122,9 +122,6 @@ pub(crate) async fn acquire(
         .map_err(|_| ClusterError::stopping())?;
     // The renewal task ends, and closes this channel, when this node process is declared dead.
     while changes.changed().await.is_ok() {
-        if let Some(address) = member.leases.unsupported_peer.lock().clone() {
-            return Err(ClusterError::UnsupportedPeer { address });
-        }
         match changes.borrow_and_update().clone() {
             Some(obstacle) => wait.set_reason(obstacle),
             None => return Ok(Some(lease)),

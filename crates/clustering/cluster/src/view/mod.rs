@@ -232,10 +232,6 @@ impl ClusterPeerRouting for ClusterRouter {
         sessions
     }
 
-    fn ignores_move_confirmations(&self, node: NodeId) -> bool {
-        self.forwarder.ignores_move_confirmations(node)
-    }
-
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
         let routes = self.table.routes(account).into_iter();
         let moved = routes.filter(|route| route.moved_to.is_some());

@@ -1,12 +1,22 @@
-//! Test with a peer whose version is too old.
+//! Tests with a peer whose version is too old.
 
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use rookery_routing::{ProtocolVersionRange, RoutingCommand, RoutingCommandResult};
 use rookery_wire::RpcCallerIdentity;
+use rookery_wire::forwarding::forwarding_server::{Forwarding, ForwardingServer};
+use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::leases::RenewRequest;
 use rookery_wire::leases::leases_client::LeasesClient;
-use tonic::Code;
 use tonic::transport::Endpoint;
+use tonic::transport::server::TcpIncoming;
+use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::running::new;
+use crate::running::{new, start};
+
+const UPGRADE_PATH: &str = "upgrade one version at a time";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_of_version_0_0_2_gets_no_lease_and_is_told_the_upgrade_path() {
@@ -22,11 +32,59 @@ async fn a_peer_of_version_0_0_2_gets_no_lease_and_is_told_the_upgrade_path() {
     // That version states no failure timeout.
     let refusal = client.renew(RenewRequest::default()).await.unwrap_err();
     assert_eq!(refusal.code(), Code::Aborted);
-    assert!(
-        refusal
-            .message()
-            .contains("upgrade all nodes to 0.1.0 first"),
-        "{refusal}"
-    );
+    assert!(refusal.message().contains(UPGRADE_PATH), "{refusal}");
     node.stop().await;
+}
+
+/// A peer that only answers forwarding streams, with this first report.
+struct Peer(Progress);
+
+#[tonic::async_trait]
+impl Forwarding for Peer {
+    type ForwardStream = BoxStream<'static, Result<Progress, Status>>;
+
+    async fn forward(
+        &self,
+        _: Request<Streaming<Batch>>,
+    ) -> Result<Response<Self::ForwardStream>, Status> {
+        Ok(Response::new(stream::iter([Ok(self.0.clone())]).boxed()))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_start_beside_a_peer_of_version_0_1_0() {
+    let founder = new(&[]).await;
+    let listener = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
+    let versions = ProtocolVersionRange { min: 1, max: 1 };
+    let admit = RoutingCommand::Admit {
+        admission: 1,
+        address: Arc::clone(&address),
+        versions,
+    };
+    let peer = ForwardingServer::new(Peer(Progress {
+        original_indexes: true,
+        ..Progress::default()
+    }));
+    let serving = tonic::transport::Server::builder().serve_with_incoming(peer, listener);
+    let serving = async move { serving.await.unwrap() };
+    founder.scope.spawn("old peer", serving).unwrap();
+    let Ok(RoutingCommandResult::Admitted(member)) = founder.node.propose(&admit).await else {
+        panic!("not admitted");
+    };
+    let register = RoutingCommand::Register {
+        member,
+        nonce: 1,
+        address: Arc::clone(&address),
+        versions,
+    };
+    founder.node.propose(&register).await.unwrap();
+
+    let started = start(tempfile::tempdir().unwrap(), &[&founder.address]).await;
+    let error = started.err().expect("the node has started").to_string();
+    assert!(
+        error.contains(&*address) && error.contains(UPGRADE_PATH),
+        "{error}"
+    );
+    founder.stop().await;
 }

@@ -4,7 +4,6 @@
 //! bytes between them and the socket.
 
 mod driver;
-mod fallback;
 mod privileged;
 
 use std::net::SocketAddr;
@@ -24,7 +23,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use self::fallback::WrapperMark;
 use self::privileged::PrivilegedGate;
 use crate::components::Greeting;
 use crate::listener_context::{ComponentConnectionSlot, ComponentListenerContext};
@@ -104,8 +102,8 @@ pub(crate) fn accept(
     place: ComponentConnectionSlot,
     edge: Arc<ComponentListenerContext>,
 ) {
-    let [mut random, mut secret] = [[0; STREAM_ID_BYTES]; 2];
-    if let Err(error) = getrandom::fill(&mut random).and_then(|()| getrandom::fill(&mut secret)) {
+    let mut random = [0; STREAM_ID_BYTES];
+    if let Err(error) = getrandom::fill(&mut random) {
         // Refuse the connection without a random stream id: a guessable id would let an attacker replay a handshake.
         return tracing::error!(%error, "component connection refused: no random bytes available");
     }
@@ -131,7 +129,7 @@ pub(crate) fn accept(
         is_attached: false,
         sent_greeting: Greeting::default(),
         credit: SenderCredit::new(edge.in_flight),
-        gate: PrivilegedGate::new(WrapperMark(URL_SAFE_NO_PAD.encode(secret))),
+        gate: PrivilegedGate::new(),
         input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
         output: ComponentWriteBuffer::default(),
         phase: ComponentConnectionPhase::Open,
@@ -390,23 +388,8 @@ impl ComponentConnection {
             if !buffer.is_empty() {
                 continue;
             }
-            let (hosts, mut recovered) = (self.listener.hosts.get(), Vec::new());
-            let write = |stanza: &Stanza, buffer: &mut Vec<u8>| {
-                recovered.extend(self.gate.mark.write_or_recover(stanza, &hosts, buffer));
-            };
-            if !components.write(component, self.id, |queue| {
-                queue.write(before, buffer, WRITE_BATCH_BYTES, write);
-            }) {
+            if !components.write(component, self.id, before, buffer, WRITE_BATCH_BYTES) {
                 return Poll::Ready(Ok(()));
-            }
-            if !recovered.is_empty() {
-                let load = StanzaAndByteCount {
-                    stanzas: recovered.len(),
-                    bytes: recovered.iter().map(Stanza::size).sum(),
-                };
-                let permit = self.credit.take(load, self.listener.clock.now().into_std());
-                let batch = recovered.into_iter().map(|it| (it, None)).collect();
-                self.listener.inlet.submit(batch, permit);
             }
         }
     }

@@ -11,7 +11,6 @@ use rookery_delivery::{
 use rookery_extension::{address_to_home, unwrap_privileged};
 use rookery_stanza::{Condition, IqType, Stanza, StanzaType, ns};
 
-use super::fallback::WrapperMark;
 use crate::listener_context::ComponentListenerContext;
 
 /// Reading pauses at this many unanswered changes to accounts. An account stores them one at a time, so with a slow
@@ -23,7 +22,6 @@ const MAX_ACCOUNT_WRITES: usize = 32;
 pub(super) struct PrivilegedGate {
     checks: Arc<SenderCredit>,
     writes: Arc<SenderCredit>,
-    pub(super) mark: WrapperMark,
 }
 
 /// A component's stanzas, each with the stanza that it wraps, if that is a valid privileged one.
@@ -34,7 +32,7 @@ struct UnwrappedBatch {
 }
 
 impl PrivilegedGate {
-    pub(super) fn new(mark: WrapperMark) -> Self {
+    pub(super) fn new() -> Self {
         let credit = |stanzas| {
             SenderCredit::new(StanzaAndByteCount {
                 stanzas,
@@ -44,7 +42,6 @@ impl PrivilegedGate {
         Self {
             checks: credit(1),
             writes: credit(MAX_ACCOUNT_WRITES),
-            mark,
         }
     }
 
@@ -62,11 +59,8 @@ impl PrivilegedGate {
     ) {
         let (hosts, since) = (listener.hosts.get(), permit.since());
         let load = |stanzas| StanzaAndByteCount { stanzas, bytes: 0 };
-        let unwrap = |mut stanza: Stanza| {
+        let unwrap = |stanza| {
             let inner = unwrap_privileged(&stanza, &hosts).and_then(Result::ok);
-            if inner.is_some() && !stanza.is_request() {
-                self.mark.add_to(&mut stanza);
-            }
             (stanza, inner)
         };
         let stanzas: Vec<_> = stanzas.into_iter().map(unwrap).collect();
@@ -109,8 +103,6 @@ impl UnwrappedBatch {
                 return Some(stanza);
             };
             if let Some(Err(error)) = verdicts.next() {
-                // COMPAT: slixmpp would take an echoed `<privilege/>` for an announcement.
-                stanza.retain(|_| false);
                 return stanza.error_reply(&error);
             }
             // On a detour through the host, the component's next message to the account would overtake this one.

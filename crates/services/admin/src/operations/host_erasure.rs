@@ -10,7 +10,6 @@ use rookery_delivery::HookEvent;
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::host_policy::KnowsHostPolicies;
 use super::host_remains as remains;
 use super::host_removal::{HostRemoval, close_sessions};
 use super::prelude::*;
@@ -51,9 +50,6 @@ pub(super) async fn erase(
         return Err(AdminError::Unconfirmed { consequence });
     }
     cx.check_sessions_can_end()?;
-    if cx.node.is_some() {
-        cx.on_all_nodes(KnowsHostPolicies).await?.complete()?;
-    }
     let mark = vec![PolicyChange::Erasing(true)];
     require_all_nodes(cx.host_control()?.change_policy(host, mark).await?)?;
     let deadline = Instant::now() + REQUEST_TIME;

@@ -185,7 +185,7 @@ impl Operation for DeleteHostWebhook {
     }
 }
 
-/// Finds the nodes of release 0.1.0, which confirm a reload but ignore policies and stored tokens.
+/// Nodes of release 0.2.0 ask this, and take a node that does not answer for one that ignores policies and stored tokens.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KnowsHostPolicies;
 
@@ -205,7 +205,7 @@ async fn change(
 ) -> AdminResult<HostChanged> {
     check_changeable(cx, host).await?;
     let pending = cx.host_control()?.change_policy(host, changes).await?;
-    Ok(HostChanged::of_policy(cx, pending).await)
+    Ok(HostChanged::of_policy(pending))
 }
 
 /// Fails unless the host is served, and is not being erased.

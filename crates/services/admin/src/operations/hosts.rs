@@ -2,7 +2,7 @@
 
 use rookery_delivery::HookEvent;
 
-use super::host_policy::{KnowsHostPolicies, check_not_erasing};
+use super::host_policy::check_not_erasing;
 use super::prelude::*;
 use super::{host_remains, unserved_accounts};
 use crate::hosts::{PemCertificate, PendingNodes};
@@ -35,18 +35,8 @@ impl HostChanged {
     }
 
     /// Reports a change of a policy or a token.
-    pub(super) async fn of_policy(cx: &OperationContext<'_>, pending: PendingNodes) -> Self {
-        let asked = cx.on_all_nodes(KnowsHostPolicies).await;
-        let mut outdated = asked.map(|it| it.missing_nodes).unwrap_or_default();
-        outdated.retain(|node| !pending.contains(node));
-        let outdated = outdated
-            .iter()
-            .map(|node| format!("node {node} ignores the change until it is upgraded"));
-        let warnings = pending
-            .into_iter()
-            .map(pending_warning)
-            .chain(outdated)
-            .collect();
+    pub(super) fn of_policy(pending: PendingNodes) -> Self {
+        let warnings = pending.into_iter().map(pending_warning).collect();
         Self { warnings }
     }
 }

@@ -85,7 +85,7 @@ impl Operation for CreateToken {
         let pending = control.add_token(entry).await?;
         Ok(CreatedToken {
             token: Secret(token),
-            changed: HostChanged::of_policy(cx, pending).await,
+            changed: HostChanged::of_policy(pending),
         })
     }
 }
@@ -211,6 +211,6 @@ impl Operation for RevokeToken {
             return Err(ErrorCode::NotFound
                 .refuse("there is no such token; for the token of a host, name that host too"));
         }
-        Ok(HostChanged::of_policy(cx, control.revoke_tokens(tokens).await?).await)
+        Ok(HostChanged::of_policy(control.revoke_tokens(tokens).await?))
     }
 }

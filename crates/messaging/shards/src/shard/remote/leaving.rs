@@ -238,12 +238,7 @@ impl AccountToNodeRouter<'_> {
             return true;
         }
         slot.home.scheduler.is_leaving = true;
-        let next = self.local.remote.as_ref().zip(there);
-        let had = if next.is_some_and(|(it, node)| it.nodes.ignores_move_confirmations(node)) {
-            slot.home.account.take_confirmed_by_others()
-        } else {
-            slot.home.account.take_uncarried_confirmations()
-        };
+        let had = slot.home.account.take_uncarried_confirmations();
         if !had.is_empty() {
             self.local.confirm(account, had);
             return false;
