@@ -222,10 +222,10 @@ impl Server {
         TestTlsConnector::pem_with(&pem, &[], own).map_err(io::Error::other)
     }
 
-    /// Runs a `rookery` command against this server.
+    /// Runs a `rookery` command against this server, with the binary that it first started with.
     pub fn command(&self, arguments: &[&str]) -> io::Result<std::process::Output> {
         let config = self.directory.path().join("rookery.toml");
-        Command::new(programs::server()?)
+        Command::new(self.options.binary()?)
             .args(arguments)
             .arg("--config")
             .arg(config)

@@ -136,7 +136,6 @@ pub(crate) fn has_host(server: &Server) -> bool {
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     options.extra.push_str(SIP);
-    let is_previous_release = options.program.is_some();
     let accounts = ["alice", "bob", "carol", "dave", "frank"]
         .map(str::to_owned)
         .to_vec();
@@ -161,16 +160,9 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     dave.log_out().await.unwrap();
     server.terminate().await.unwrap();
     super::run(&server, &["user", "delete", "dave@localhost"]);
-    // Release 0.1.0 has no importer.
-    if !is_previous_release {
-        crate::import_logins::import(&server);
-    }
+    crate::import_logins::import(&server);
     server.restart().await.unwrap();
-
-    // Release 0.1.0 has no followers.
-    if !is_previous_release {
-        Box::pin(super::subscriptions::add(&server)).await;
-    }
+    Box::pin(super::subscriptions::add(&server)).await;
 
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     alice.become_available(0).await.unwrap();
@@ -188,10 +180,7 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     add_logins(&server, &mut alice).await;
     add_upload(&server, &mut alice).await;
     add_administration(&server);
-    // Release 0.1.0 has no shared groups.
-    if !is_previous_release {
-        add_group(&server);
-    }
+    add_group(&server);
     (server, alice)
 }
 
@@ -223,6 +212,7 @@ fn add_administration(server: &Server) {
         "name reserve former@localhost",
         "invitation create localhost",
         "motd set localhost hello",
+        "token create helpdesk --role support --host localhost",
         "user reset-link alice@localhost",
     ] {
         super::run(server, &line.split(' ').collect::<Vec<_>>());

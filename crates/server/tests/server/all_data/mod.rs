@@ -1,6 +1,7 @@
 //! Backup, restore, account deletion and upgrade, each with every kind of stored data.
 
 mod fixture;
+mod releases;
 mod subscriptions;
 
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use rookery_storage::backup::{AccountBackup, AccountExportStore};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
-use rookery_testkit::{Postgres, Redis, Server, ServerOptions, hex_files, previous_release};
+use rookery_testkit::{Postgres, Redis, Server};
 
 #[track_caller]
 fn run(server: &Server, arguments: &[&str]) {
@@ -83,26 +84,33 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
     assert_eq!(contents(&back_up(&embedded)).await, expected);
     for server in [&mut in_redis, &mut in_postgres, &mut embedded] {
         server.restart().await.unwrap();
-        fixture::check(server).await;
-        assert!(fixture::has_upload(server).await);
-        // The host's own records are in force, and are no account.
-        let added = server
-            .command(&[
-                "user",
-                "add",
-                "former@localhost",
-                "--password",
-                Server::PASSWORD,
-            ])
-            .unwrap();
-        assert!(String::from_utf8_lossy(&added.stderr).contains("reserved"));
-        let listed = server.command(&["user", "list"]).unwrap().stdout;
-        assert!(listed.starts_with(b"alice@localhost\n"));
-        assert!(fixture::has_host(server));
-        crate::import_logins::check(server).await;
-        assert!(fixture::has_group(server).await);
-        subscriptions::check(server).await;
+        check_everything(server).await;
     }
+}
+
+/// Checks all the data of today's fixture. That confirms the undelivered messages, so it works once.
+async fn check_everything(server: &Server) {
+    fixture::check(server).await;
+    assert!(fixture::has_upload(server).await);
+    // The host's own records are in force, and are no account.
+    let added = server
+        .command(&[
+            "user",
+            "add",
+            "former@localhost",
+            "--password",
+            Server::PASSWORD,
+        ])
+        .unwrap();
+    assert!(String::from_utf8_lossy(&added.stderr).contains("reserved"));
+    let listed = server.command(&["user", "list"]).unwrap().stdout;
+    assert!(listed.starts_with(b"alice@localhost\n"));
+    let tokens = server.command(&["token", "list"]).unwrap().stdout;
+    assert!(String::from_utf8_lossy(&tokens).contains("helpdesk"));
+    assert!(fixture::has_host(server));
+    crate::import_logins::check(server).await;
+    assert!(fixture::has_group(server).await);
+    subscriptions::check(server).await;
 }
 
 async fn delete_alice(store: &str) {
@@ -267,53 +275,4 @@ async fn store_copy_moves_everything_through_every_store_and_continues_when_run_
     fixture::check(&source).await;
     assert!(fixture::has_group(&source).await);
     subscriptions::check(&source).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_data_of_version_0_0_2_is_readable() {
-    check_recorded(include_str!("0.0.2.hex")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_data_of_version_0_1_0_is_readable() {
-    check_recorded(include_str!("0.1.0.hex")).await;
-}
-
-/// Fills a data directory with the previous release, and saves it to `target/tmp/all_data.hex`.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "upgrade tier"]
-async fn all_data_is_readable_after_an_upgrade() {
-    let (mut former, _alice) = fixture::start(ServerOptions {
-        program: Some(previous_release().unwrap()),
-        ..fixture::options("")
-    })
-    .await;
-    former.terminate().await.unwrap();
-    let names = ["rookery.sqlite", "messages", "secret", "uploads"];
-    let files = names
-        .map(|name| hex_files::pack(former.data(), name.as_ref()).unwrap())
-        .concat();
-    fs::write(
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join("all_data.hex"),
-        &files,
-    )
-    .unwrap();
-    check_recorded(&files).await;
-}
-
-/// Checks that this version reads a recorded data directory.
-async fn check_recorded(files: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    hex_files::unpack(files, folder.path()).unwrap();
-    let data = Some(folder.path().to_owned());
-    let server = Server::start(ServerOptions {
-        data,
-        ..fixture::options("")
-    })
-    .await
-    .unwrap();
-    back_up(&server);
-    fixture::check(&server).await;
-    assert!(fixture::has_upload(&server).await);
-    subscriptions::check_upgraded(&server, fixture::ROOM).await;
 }
