@@ -1,15 +1,16 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-all test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions \
-	test-upgrade test-kubernetes test-prosody test-openapi test-libraries test-directories simulate check lint audit bench bench-latency micro docs clean
-
 TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions test-upgrade \
 	test-kubernetes test-prosody test-openapi test-libraries test-directories
+
+.PHONY: help run cluster test test-changed test-all $(TIERS) test-cluster-postgres test-cluster-redis test-kubernetes-short \
+	simulate check lint audit bench bench-latency micro docs clean
+
 # `.ci/setup` puts the programs here that it does not install with apt.
 export PATH := $(PATH):$(CURDIR)/target/tools
 
 help: ## this list
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 30
 
 run: ## start a development server on loopback
 	@binary=$$(.ci/build) && exec "$$binary"
@@ -22,11 +23,22 @@ test: ## run the tests that need only Rust and a C compiler
 	@# Twice as many tests as CPUs, because many of them wait for a server or the disk.
 	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))} cargo test --workspace --tests --no-fail-fast
 
+test-changed: ## run every tier that the changes since BASE=COMMIT call for; by default, those of the last day
+	@verdicts=$$(CI_BASE="$(or $(BASE),$(CI_BASE))" .ci/select) && echo "$$verdicts" && \
+		tiers=$$(echo "$$verdicts" | sed -n 's/^run \([^ ]*\).*/test-\1/p') && \
+		if [ -n "$$tiers" ]; then $(MAKE) --keep-going --jobs=1 $$tiers; else echo "no change calls for a tier"; fi
+
 test-all: ## run `make test` and every tier below; some need root
 	@$(MAKE) --keep-going --jobs=1 test $(TIERS)
 
 test-cluster: ## test clusters and their faults on PostgreSQL and Redis, as root
 	.ci/tier cluster $(ARGS)
+
+test-cluster-postgres: ## the part of test-cluster that runs on PostgreSQL, which is in CI's gate
+	.ci/tier cluster-postgres $(ARGS)
+
+test-cluster-redis: ## the part of test-cluster that runs on Redis
+	.ci/tier cluster-redis $(ARGS)
 
 test-interop: ## test with third-party clients, bots, gateways, XMPP servers, SIP software, directories and imports
 	.ci/tier interop $(ARGS)
@@ -60,6 +72,10 @@ test-upgrade: ## build the previous release, and upgrade from it under load
 test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
 	.ci/tier kubernetes $(ARGS)
 
+test-kubernetes-short: ## three scenarios of test-kubernetes, on both stores and with the development build
+	binary=$${ROOKERY:-$$(.ci/build)} && ROOKERY=$$binary \
+		.ci/tier kubernetes --store postgres --store redis --parallel install-ha rolling-restart scale-up
+
 test-prosody: ## play the scenes of real clients on Debian's Prosody, and list the differences
 	.ci/setup prosody
 	cargo run --package rookery-conformance --example prosody
@@ -74,9 +90,10 @@ simulate: ## play fresh seeds of the simulation and print those that fail: RUNS=
 check: ## check format, lints, layers and documents; needs only cargo
 	.ci/check
 
-lint: ## lint the Python and shell files, and check the dependencies' licences
+lint: ## lint the Python and shell files, and check CI's table of tiers and the dependencies' licences
 	.ci/setup lint
-	status=0; .ci/lint || status=1; cargo deny check --allow unused-wrapper licenses bans sources && exit $$status
+	status=0; .ci/lint || status=1; python3 -B .ci/test_select.py --quiet || status=1; \
+		cargo deny check --allow unused-wrapper licenses bans sources && exit $$status
 
 audit: ## look the dependencies up in the advisory database
 	.ci/setup audit
