@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 
 from pykit.namespaces import unprivileged
@@ -93,6 +94,6 @@ class Postgres(Server):
         super().kill()
 
     def close(self) -> None:
-        for standby in self.standbys:
-            standby.close()
-        super().close()
+        with ExitStack() as stack:
+            for close in (super().close, *(standby.close for standby in self.standbys)):
+                stack.callback(close)

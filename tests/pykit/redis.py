@@ -2,6 +2,7 @@
 
 import socket
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 
 from pykit.processes import TIMEOUT, wait_for
@@ -50,6 +51,6 @@ class Redis(Server):
         return {"store.kind": "redis", "store.redis.urls": url, "store.redis.durability": durability}
 
     def close(self) -> None:
-        for replica in self.replicas:
-            replica.close()
-        super().close()
+        with ExitStack() as stack:
+            for close in (super().close, *(replica.close for replica in self.replicas)):
+                stack.callback(close)

@@ -116,8 +116,9 @@ class Cluster(Generic[Node]):
         wait_for(lambda: f"{voters} of {voters} answer;" in self.nodes[0].ctl("raft", "status"), f"{voters} voters")
 
     def close(self) -> None:
-        for node in self.nodes:
-            node.close()
+        with ExitStack() as stack:
+            for node in self.nodes:
+                stack.callback(node.close)
 
     def __enter__(self) -> Self:
         with ExitStack() as on_failure:
