@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use rookery_delivery::ServiceStanza;
 use rookery_extension::PRIVILEGE;
-use rookery_stanza::{Stanza, StanzaType, ns};
+use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
 
 /// The maximum number of stanzas and bytes queued for one component.
 #[derive(Clone, Copy, Debug)]
@@ -136,7 +136,8 @@ impl ComponentQueue {
 
 /// Serialises a stanza for a component.
 fn write_stanza(stanza: &Stanza, buffer: &mut Vec<u8>) {
-    if stanza.is_error() && stanza.has("privilege", PRIVILEGE) {
+    if stanza.kind == StanzaType::Message(MessageType::Error) && stanza.has("privilege", PRIVILEGE)
+    {
         // COMPAT: slixmpp would take an echoed `<privilege/>` for an announcement.
         let mut error = stanza.clone();
         error.retain(|it| it.is("error", ns::CLIENT));
@@ -152,7 +153,6 @@ mod tests {
 
     use proptest::prelude::*;
     use rookery_delivery::{SenderCredit, StanzaAndByteCount};
-    use rookery_stanza::MessageType;
 
     use super::*;
 
@@ -201,6 +201,9 @@ mod tests {
         assert!(written(&wrapper).contains(PRIVILEGE));
         let bounce = written(&wrapper.error_reply(&error).unwrap());
         assert!(bounce.contains("internal-server-error") && !bounce.contains(PRIVILEGE));
+        let answer = Stanza::iq(rookery_stanza::IqType::Error, "1");
+        let answer = answer.with_payload(rookery_extension::wrap_privileged(&chat()));
+        assert!(written(&answer).contains(PRIVILEGE));
         let other = chat().with_payload(rookery_xml::Element::new("note", "urn:example"));
         assert!(written(&other.error_reply(&error).unwrap()).contains("urn:example"));
     }
