@@ -172,6 +172,19 @@ async fn an_erased_host_leaves_nothing_in_a_cluster() {
     Box::pin(erase_served([0, 1, 2].map(|it| &cluster.nodes[it]))).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn an_erasure_that_a_node_does_not_answer_leaves_the_host_unchanged() {
+    let cluster = Cluster::start(3, options()).await.unwrap();
+    let [first, _, third] = [0, 1, 2].map(|it| &cluster.nodes[it]);
+    run(first, "host add shop.example");
+    third.signal("STOP").unwrap();
+    let (code, _, error) = try_run(first, ERASE);
+    third.signal("CONT").unwrap();
+    assert!(code != 0 && error.contains("did not answer"), "{error}");
+    assert_eq!(run(first, "host show shop.example")["state"], "active");
+}
+
 async fn erase_removed([first, second, third]: [&Server; 3]) {
     prepare(first);
     let (_eve, token) = (fill(second).await, tokens::create(first, HOST));

@@ -10,6 +10,7 @@ use rookery_delivery::HookEvent;
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::host_policy::KnowsHostPolicies;
 use super::host_remains as remains;
 use super::host_removal::{HostRemoval, close_sessions};
 use super::prelude::*;
@@ -50,6 +51,10 @@ pub(super) async fn erase(
         return Err(AdminError::Unconfirmed { consequence });
     }
     cx.check_sessions_can_end()?;
+    // The mark cannot be undone, so set it only if every node answers.
+    if cx.node.is_some() {
+        cx.on_all_nodes(KnowsHostPolicies).await?.complete()?;
+    }
     let mark = vec![PolicyChange::Erasing(true)];
     require_all_nodes(cx.host_control()?.change_policy(host, mark).await?)?;
     let deadline = Instant::now() + REQUEST_TIME;

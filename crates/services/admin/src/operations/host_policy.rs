@@ -185,7 +185,7 @@ impl Operation for DeleteHostWebhook {
     }
 }
 
-/// Nodes of release 0.2.0 ask this, and take a node that does not answer for one that ignores policies and stored tokens.
+/// Finds the nodes that do not answer. Release 0.2.0 takes them for nodes that ignore policies and stored tokens.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KnowsHostPolicies;
 
