@@ -28,7 +28,7 @@ class Rookery(Server):
         With `listeners=None`, the file's addresses apply, and `ports` has the defaults.
         """
         super().__init__(parent)
-        self.binary = binary or programs.rookery()
+        self.binary = (binary or programs.rookery()).absolute()
         self.config = Path(self.write("rookery.toml", config))
         self.data = self.directory / "data"
         #: The CA of the development certificate, which the server creates if `[tls]` names no other.

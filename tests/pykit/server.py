@@ -39,7 +39,8 @@ class Server(Process, ABC):
     def is_ready(self) -> bool: ...
 
     def start(self, *, wait: bool = True) -> None:
-        self.spawn(*self.command_line())
+        if not self.is_running():
+            self.spawn(*self.command_line())
         if wait:
             self.wait_ready(self.is_ready, self.start_timeout)
 
