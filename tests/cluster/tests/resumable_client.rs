@@ -77,6 +77,17 @@ impl ResumableClient {
         }
     }
 
+    /// Reads up to the next `<a/>`.
+    pub(crate) async fn next_acknowledgement(&mut self) {
+        loop {
+            let element = self.client.element().await.unwrap();
+            self.take(&element);
+            if element.is("a", SM) {
+                return;
+            }
+        }
+    }
+
     /// Closes the connection, but not the stream.
     pub(crate) async fn fall_asleep(&mut self) {
         self.client.shut_down().await.unwrap();
@@ -116,8 +127,8 @@ impl ResumableClient {
         }
     }
 
-    /// Opens a new connection to a node, and sends `<resume/>`.
-    pub(crate) async fn request_resumption(&self, server: &Server) -> Client {
+    /// Opens a new connection to a node, and authenticates.
+    pub(crate) async fn connect(&self, server: &Server) -> Client {
         let (user, password) = (format!("user{}", self.user), Server::PASSWORD);
         let mut client = Client::connect(server.c2s).await.unwrap();
         client.open("localhost").await.unwrap();
@@ -126,6 +137,15 @@ impl ResumableClient {
         client.open("localhost").await.unwrap();
         client.authenticate(&user, password).await.unwrap();
         client.open("localhost").await.unwrap();
+        client
+    }
+
+    /// Opens a new connection to a node, and sends `<resume/>`.
+    pub(crate) async fn request_resumption(&self, server: &Server) -> Client {
+        self.request_resumption_on(self.connect(server).await).await
+    }
+
+    pub(crate) async fn request_resumption_on(&self, mut client: Client) -> Client {
         let (stream, handled) = (&self.stream, self.handled);
         let resume = format!("<resume xmlns='{SM}' previd='{stream}' h='{handled}'/>");
         client.send(resume).await.unwrap();

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_testkit::Server;
+use rookery_testkit::{Cluster, Redis, Server, SharedStore};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
 use crate::resumable_client::ResumableClient;
-use crate::support::{account, nodes, online, three_nodes};
+use crate::support::{account, nodes, online, options, three_nodes};
 
 /// How long to wait at the end of a test for the remaining messages to arrive.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -65,6 +65,32 @@ async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
         resumed += node.metric(series).await.unwrap().unwrap_or_default();
     }
     assert!(resumed >= MOVES, "{resumed} came from another node");
+}
+
+/// `<failed/>` would start a new session, whose messages could overtake the waiting one.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_session_whose_message_waits_for_long_is_busy_and_resumes_later() {
+    let store = SharedStore::Redis(Redis::start().unwrap());
+    let mut cluster = Cluster::start_on(store, None, 3, options(2, ""))
+        .await
+        .unwrap();
+    let mut alice = ResumableClient::start(&cluster, 0, 0).await;
+    let mut bob = ResumableClient::start(&cluster, 2, 1).await;
+    let next = alice.connect(&cluster.nodes[1]).await;
+    cluster.store.go_away().unwrap();
+    alice.tell(&account(1), "waiting").await;
+    // The answer to `<r/>` shows that the node has read the message.
+    alice.next_acknowledgement().await;
+    let mut next = alice.request_resumption_on(next).await;
+    let refusal = next.element().await.unwrap();
+    let is_busy = |it: &Element| it.name() == "resource-constraint";
+    assert!(refusal.children().any(is_busy), "{refusal:?}");
+    cluster.store.come_back().unwrap();
+    alice.resume(&cluster.nodes[1]).await;
+    assert!(alice.is_all_acked());
+    bob.read(1).await;
+    assert_eq!(bob.received, ["waiting"]);
 }
 
 /// A request that outlived its connection would take the session from the client's next connection.

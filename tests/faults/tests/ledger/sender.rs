@@ -102,7 +102,8 @@ impl<'a> Sender<'a> {
         pair: &'a RefCell<PairLedger>,
     ) -> Result<Self, ClientError> {
         let (server, trust, name) = (round.server(), &round.trust, sender_name(index));
-        let former = pair.borrow_mut().sender.take();
+        // Only `<failed/>` ends the stream. After an error, such as that of a busy session, the next attempt resumes it.
+        let former = pair.borrow().sender.clone();
         let mut window = SenderWindow::default();
         let managed = match former {
             None => SmClient::log_in(server, trust, &name).await?,
