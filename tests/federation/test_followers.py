@@ -1,6 +1,7 @@
 """MUC/Sub and push notifications for rooms on another server."""
 
 import asyncio
+import signal
 
 from people import Meeting, Person
 from slixmpp.exceptions import IqError
@@ -129,6 +130,71 @@ class Followers(Meeting):
         romeo.abort()
         await self.juliet.miss(f"{room}/guest")
         self.assertEqual(await self.service.next_push(), "romeo@montague.example")
+
+
+class Backlog(Meeting):
+    """montague.example takes the messages of a room slowly, or not at all."""
+
+    ROOM = "hall@conference.capulet.example"
+
+    async def subscribe(self, count: int, sender_settings: str = "") -> list[App]:
+        self.capulet, self.montague, names, authority = self.two_servers()
+        users = [f"user{number}" for number in range(count)]
+        self.capulet.set_up(names, authority, ["juliet"], f"{LOOPBACK}\n{sender_settings}")
+        self.montague.set_up(names, authority, users, LOOPBACK)
+        self.juliet = await App("juliet", self.capulet).enter()
+        subscribers = [await App(it, self.montague).enter() for it in users]
+        self.people += [self.juliet, *subscribers]
+        for it in self.people:
+            await it.subscribe(self.ROOM)
+        return subscribers
+
+    async def say(self, numbers: range) -> None:
+        for number in numbers:
+            self.juliet.send_message(self.ROOM, str(number), mtype="groupchat")
+        for _ in numbers:
+            await self.juliet.next_text()
+
+    async def assert_hears(self, subscriber: App, numbers: range) -> None:
+        self.assertEqual([await subscriber.next_text() for _ in numbers], list(map(str, numbers)))
+
+    async def until_behind(self, count: int) -> None:
+        async with asyncio.timeout(PATIENCE):
+            while self.capulet.metric("rookery_muc_remote_subscribers_behind") != count:
+                await asyncio.sleep(0.05)
+
+    async def test_a_burst_beyond_the_federation_queue_arrives_once_and_in_order(self):
+        subscribers = await self.subscribe(20, "queue_stanzas = 1500")
+        self.montague.child.send_signal(signal.SIGSTOP)
+        await self.say(range(200))
+        self.montague.child.send_signal(signal.SIGCONT)
+        await self.say(range(200, 220))
+        for it in subscribers:
+            await self.assert_hears(it, range(220))
+        await self.until_behind(0)
+        await self.say(range(1))
+        for it in subscribers:
+            await self.assert_hears(it, range(1))
+
+    async def test_bounced_messages_survive_a_restart_and_reach_only_those_who_may_still_read(self):
+        _, banned = await self.subscribe(2)
+        await self.montague.stop()
+        # A server that was reachable is retried for a minute before stanzas bounce.
+        await self.capulet.stop()
+        self.capulet.start()
+        self.juliet = await App("juliet", self.capulet).enter()
+        await self.say(range(30))
+        await self.until_behind(2)
+        for affiliation in ("outcast", "none"):
+            await self.juliet["xep_0045"].set_affiliation(self.ROOM, affiliation, jid=banned.boundjid.bare)
+        await self.capulet.stop()
+        self.montague.start()
+        self.capulet.start()
+        self.people = [await App(it, self.montague).enter() for it in ("user0", "user1")]
+        await self.assert_hears(self.people[0], range(30))
+        await self.until_behind(0)
+        await self.people[1].request(None, f"<query xmlns='{MAM}'/>")
+        self.assertEqual(self.people[1].results.qsize(), 0)
 
 
 class LargeAnswers(Meeting):

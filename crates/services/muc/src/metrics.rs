@@ -14,6 +14,8 @@ pub(crate) struct MucMetrics {
     pub(crate) queued_messages: Gauge,
     pub(crate) skipped_messages: Counter,
     pub(crate) refused_followers: Counter,
+    pub(crate) behind_subscribers: Gauge,
+    pub(crate) abandoned_wrappers: Counter,
 }
 
 /// The amounts that one room adds to the room and occupant gauges. Dropping this value subtracts
@@ -56,6 +58,14 @@ impl MucMetrics {
             refused_followers: registry.counter(
                 "muc_followers_refused_total",
                 "Subscribers and phones that were refused at `muc.max_followers`.",
+            ),
+            behind_subscribers: registry.gauge(
+                "muc_remote_subscribers_behind",
+                "Subscriptions of users of other servers whose messages wait in the room's log.",
+            ),
+            abandoned_wrappers: registry.counter(
+                "muc_remote_subscriber_lost_messages_total",
+                "Room messages that a subscriber's server has not taken within a day.",
             ),
             failed_writes: registry.counter(
                 "muc_failed_writes_total",

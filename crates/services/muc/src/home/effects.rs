@@ -61,6 +61,9 @@ impl LoadedRoom {
             RoomEffect::UpdateAccount(update) => {
                 out.push(followers(FollowerOutput::Update(update)));
             }
+            RoomEffect::WrapperBounced(to, row) => {
+                out.push(followers(FollowerOutput::Bounced(to, row)))
+            }
             RoomEffect::FollowerRefused => out.push(followers(FollowerOutput::Refused)),
             RoomEffect::NotifyAbsent(mut stanza, to) => {
                 add_id(&mut stanza);

@@ -250,9 +250,10 @@ impl LoadedRoom {
 
     /// Whether the room has sent stanzas whose delivery is not yet recorded in the store.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.holds_checkpoint()
-            && (self.room.is_publishing
-                || self.room.checkpoint.settled_until != self.progress.sent_until())
+        self.publishing.has_new_positions
+            || self.holds_checkpoint()
+                && (self.room.is_publishing
+                    || self.room.checkpoint.settled_until != self.progress.sent_until())
     }
 
     /// Whether the room tracks its progress and is recorded as hosted by this cluster node.
@@ -278,8 +279,10 @@ impl LoadedRoom {
         if is_quiet || is_last {
             self.end_publishing(&mut step);
         }
-        if self.holds_checkpoint()
-            && (is_last || settled_until != self.room.checkpoint.settled_until)
+        let has_new_positions = std::mem::take(&mut self.publishing.has_new_positions);
+        if has_new_positions && self.room.tracks_progress()
+            || self.holds_checkpoint()
+                && (is_last || settled_until != self.room.checkpoint.settled_until)
         {
             self.room.checkpoint.settled_until = settled_until;
             self.room.checkpoint.remote_settled_until = remote_settled_until;

@@ -1,8 +1,10 @@
 //! Passes a room's archived messages on to its followers, and keeps the progress record until they have them.
 
+use std::collections::BTreeMap;
+
 use rookery_stanza::payload::mucsub::EventNode;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Jid, Stanza, StoredMessageId};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
 
 use super::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
@@ -18,6 +20,7 @@ pub(crate) enum FollowerOutput {
     Event(SubscriberEvent),
     /// An update for one account, if that is on this server.
     Update(Stanza),
+    Bounced(BareJid, StoredMessageId),
     Refused,
 }
 
@@ -31,6 +34,8 @@ pub(super) struct PublishingState {
     pub(super) unwritten: usize,
     /// Whether the next write creates the progress record.
     pub(super) begins_progress: bool,
+    /// Whether the positions of [`LoadedRoom::owed`] differ from the stored ones.
+    pub(super) has_new_positions: bool,
     /// The recipients of the mention notification for the next message.
     pub(super) notified: Vec<Jid>,
 }
@@ -40,9 +45,35 @@ impl LoadedRoom {
     pub(super) fn begin_publishing(&mut self) {
         self.publishing.unwritten += 1;
         self.room.has_log = true;
-        if self.room.followers() == 0 {
+        if self.room.followers() > 0 {
+            self.keep_progress();
+        }
+    }
+
+    /// The sort key of the newest message that the followers may get.
+    pub(crate) fn newest_published(&self) -> u64 {
+        self.publishing.newest
+    }
+
+    /// The positions of the subscribers on other servers that are behind. They are stored with the room's progress.
+    pub(crate) fn owed(&self) -> &BTreeMap<String, u64> {
+        &self.room.checkpoint.owed
+    }
+
+    pub(crate) fn set_owed(&mut self, subscriber: &BareJid, position: Option<u64>) {
+        if self.owed().get(subscriber.as_str()).copied() == position {
             return;
         }
+        self.keep_progress();
+        self.publishing.has_new_positions = true;
+        let owed = &mut self.room.checkpoint.owed;
+        match position {
+            Some(position) => owed.insert(subscriber.to_string(), position),
+            None => owed.remove(subscriber.as_str()),
+        };
+    }
+
+    fn keep_progress(&mut self) {
         if !self.room.tracks_progress() {
             let settled_until = self.room_time.saturating_sub(1);
             self.room.checkpoint = RoomDeliveryProgressRecord {
@@ -57,7 +88,11 @@ impl LoadedRoom {
 
     /// Removes an empty room's progress record once the followers have all messages.
     pub(super) fn end_publishing(&mut self, step: &mut RoomWritesAndActions) {
-        if self.room.is_publishing && self.publishing.unwritten == 0 && self.progress.is_settled() {
+        if self.room.is_publishing
+            && self.publishing.unwritten == 0
+            && self.owed().is_empty()
+            && self.progress.is_settled()
+        {
             self.room.is_publishing = false;
             if !self.room.tracks_progress() {
                 let (kind, name) = (RoomDeliveryProgressRecord::KIND, String::new());

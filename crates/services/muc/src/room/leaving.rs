@@ -1,6 +1,8 @@
 //! XEP-0045 §7.14, §18.1.2 and §11: leaving a room, and removing unreachable occupants.
 
-use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
+use rookery_stanza::{
+    Condition, Jid, MessageType, Stanza, StanzaError, StanzaErrorType, ns as names,
+};
 
 use super::followers::PresenceCause;
 use super::occupants::OccupantClient;
@@ -41,7 +43,16 @@ impl Room {
             stanza, from, now, ..
         } = incoming;
         let error = stanza.child("error", names::CLIENT).ok().flatten();
-        match error.map(|error| StanzaError::parse(&error).condition) {
+        let error = error.map(|error| StanzaError::parse(&error));
+        if from.is_bare()
+            && error.as_ref().is_some_and(is_worth_resending)
+            && self.access.followers.get(&from.bare()).is_some()
+            && let Some(row) = stanza.id.as_deref().and_then(|it| it.parse().ok())
+        {
+            step.effects
+                .push(RoomEffect::WrapperBounced(from.bare(), row));
+        }
+        match error.map(|it| it.condition) {
             // This `service-unavailable` may only mean that the user blocks private messages
             // (XEP-0191 §3.3). To find out, send an empty groupchat message from the room, which
             // bounces only if the client is offline.
@@ -147,6 +158,17 @@ impl Room {
         if (self.is_temporary() && self.followers() == 0) || is_abandoned {
             step.destroys = true;
         }
+    }
+}
+
+/// Whether an error is temporary (RFC 6120 §8.3.2), or comes from a failed lookup of the server.
+///
+/// ejabberd answers `resource-constraint` when a user's offline storage is full, and would archive each repeat.
+fn is_worth_resending(error: &StanzaError) -> bool {
+    match error.condition {
+        Condition::RemoteServerNotFound => true,
+        Condition::ResourceConstraint => false,
+        _ => error.error_type == StanzaErrorType::Wait,
     }
 }
 

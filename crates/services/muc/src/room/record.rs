@@ -1,5 +1,6 @@
 //! The stored records of a room. The store treats a room as an account without a password: records and a message log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message;
@@ -134,6 +135,9 @@ pub(crate) struct RoomDeliveryProgressRecord {
     /// Timestamp up to which occupants on other servers have the room's messages. It may be ahead of `settled_until`.
     #[prost(uint64, tag = "6")]
     pub(crate) remote_settled_until: u64,
+    /// The subscribers on other servers that are behind, each with the sort key of the last message that it has.
+    #[prost(btree_map = "string, uint64", tag = "7")]
+    pub(crate) owed: BTreeMap<String, u64>,
 }
 
 /// A join that must not admit its client again if it is resent.
@@ -240,7 +244,8 @@ impl Room {
         for (client, record) in clients {
             room.restore_client(&client, record);
         }
-        room.is_publishing = room.checkpoint.occupants > 0 && room.followers() > 0;
+        room.is_publishing = room.checkpoint.occupants > 0
+            && (room.followers() > 0 || !room.checkpoint.owed.is_empty());
         Ok(room)
     }
 

@@ -1,7 +1,7 @@
 //! A room's response to one stanza or other event: store writes, and the actions to perform after
 //! them.
 
-use rookery_stanza::{BareJid, Jid, Stanza};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordWrite, SearchTerm};
 
@@ -76,6 +76,8 @@ pub enum RoomEffect {
     UpdateAccount(Stanza),
     /// Sends the followers an archived message again.
     Republish(Stanza),
+    /// Arranges to resend a logged message, because its wrapper has not reached this subscriber's server.
+    WrapperBounced(BareJid, StoredMessageId),
     /// Counts a follower beyond `muc.max_followers`.
     FollowerRefused,
     /// Logs the names of submitted options that have no effect.

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
-    FlowControlPermit, FullJidBindStatus, HookEvent, RoutedPayload, RoutedStanzas, ServiceStanza,
+    FlowControlPermit, FullJidBindStatus, HookEvent, InFlightCounter, RoutedPayload, RoutedStanzas,
+    ServiceStanza,
 };
 use rookery_homes::{
     ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
@@ -25,6 +26,7 @@ use super::deleted_authors::DeletedAuthorQueue;
 use super::fan_out::FollowerFanOut;
 use super::membership::IndexedAuthors;
 use super::refusal::{is_join, is_retried, refusal};
+use super::remote_feed::LogPage;
 use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
@@ -63,6 +65,8 @@ pub(super) enum RoomActorEvent {
     CheckpointDue,
     /// The budget for updates to followers may have room again.
     FollowersDue,
+    /// A task of the feed for subscribers on other servers has finished.
+    FeedDue(Option<LogPage>),
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<FullJidBindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
@@ -173,6 +177,31 @@ impl RoomActorState {
         steps
     }
 
+    /// Feeds the subscribers on other servers that are behind, and schedules the next checkpoint.
+    fn continue_delivery(
+        &mut self,
+        progress: &InFlightCounter,
+        out: &mut Vec<RoutedStanzas>,
+        output: &mut ServiceOutput<Self>,
+    ) {
+        let Some(home) = &mut self.home else {
+            return;
+        };
+        if self.closing_since.is_none()
+            && let Some(task) = self.followers.remote.proceed(home, progress, out)
+        {
+            let (context, room) = (Arc::clone(&self.context), self.handle.entity().clone());
+            output.spawn(async move {
+                Some(RoomActorEvent::FeedDue(
+                    task.run(&context.store, &room).await,
+                ))
+            });
+        }
+        if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
+            output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
+        }
+    }
+
     /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.
     fn check_sessions(&self, clients: Vec<Jid>, output: &mut ServiceOutput<Self>) {
         let bound = self.context.inlet.bind_statuses(clients.clone());
@@ -206,7 +235,7 @@ impl ServiceStateMachine for RoomActorState {
             let entity = Self {
                 is_creation_refused,
                 authors: IndexedAuthors::default(),
-                followers: FollowerFanOut::new(Arc::clone(&context.shared)),
+                followers: FollowerFanOut::new(Arc::clone(&context.shared), home.as_ref()),
                 deleted_authors: Arc::default(),
                 gauge_contribution: context.shared.metrics.gauge_contribution(),
                 context,
@@ -260,8 +289,9 @@ impl ServiceStateMachine for RoomActorState {
         }
     }
 
-    fn handle_event(&mut self, event: RoomActorEvent) -> Vec<RoomWritesAndActions> {
-        match event {
+    fn handle_event(&mut self, mut event: RoomActorEvent) -> Vec<RoomWritesAndActions> {
+        match &mut event {
+            RoomActorEvent::FeedDue(page) => self.followers.remote.finish_task(page.take()),
             RoomActorEvent::CheckpointDue => self.has_checkpoint_timer = false,
             RoomActorEvent::FollowersDue => self.followers.has_timer = false,
             _ => {}
@@ -271,7 +301,9 @@ impl ServiceStateMachine for RoomActorState {
         };
         home.room.time = self.context.shared.clock.unix_millis();
         let steps = match event {
-            RoomActorEvent::FollowersDue => vec![RoomWritesAndActions::default()],
+            RoomActorEvent::FollowersDue | RoomActorEvent::FeedDue(_) => {
+                vec![RoomWritesAndActions::default()]
+            }
             RoomActorEvent::CheckpointDue => vec![home.checkpoint(false)],
             RoomActorEvent::Sessions(clients, bound) => {
                 let lost = opening::lost_clients(&home.room, clients, bound);
@@ -341,17 +373,15 @@ impl ServiceStateMachine for RoomActorState {
         }
         let ends_room = step.destroys_room;
         let (out, in_flight) = home.perform(step, self.context.shared.clock.unix_millis());
-        if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
-            output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
-        }
         let (followers, mut updates) = (&mut self.followers, Vec::new());
-        let out = followers.take(&home.room, out, &in_flight.all, &mut updates);
+        let out = followers.take(home, out, &in_flight.all, &mut updates);
         if ends_room {
             followers.flush_all(&home.room, &mut updates);
         } else if let Some(pause) = followers.flush(&home.room, &mut updates) {
             output.set_timer(pause, RoomActorEvent::FollowersDue);
         }
         self.home.take_if(|_| ends_room);
+        self.continue_delivery(&in_flight.all, &mut updates, output);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
         self.gauge_contribution.set(occupants);
         let stanzas = out
@@ -422,7 +452,8 @@ impl ServiceStateMachine for RoomActorState {
             return ServiceCloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
-        if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
+        if now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT || home.is_settled() {
+            self.followers.remote.advance(home);
             ServiceCloseProgress::Steps(vec![home.checkpoint(true)])
         } else {
             ServiceCloseProgress::Wait

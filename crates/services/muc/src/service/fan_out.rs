@@ -15,7 +15,8 @@ use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
 use rookery_stanza::{BareJid, Jid, Stanza};
 
 use super::MucSharedState;
-use crate::home::{FollowerOutput, RoomActionAfterWrite};
+use super::remote_feed::RemoteFeed;
+use crate::home::{FollowerOutput, LoadedRoom, RoomActionAfterWrite};
 use crate::room::followers::{PublishedMessage, shared_updates};
 use crate::room::{Room, SubscriberEvent};
 
@@ -62,6 +63,7 @@ pub(super) struct FollowerFanOut {
     event_rounds: InFlightCounter,
     pause: Duration,
     pub(super) has_timer: bool,
+    pub(super) remote: RemoteFeed,
 }
 
 impl Default for FanOutBudget {
@@ -74,8 +76,9 @@ impl Default for FanOutBudget {
 }
 
 impl FollowerFanOut {
-    pub(super) fn new(shared: Arc<MucSharedState>) -> Self {
+    pub(super) fn new(shared: Arc<MucSharedState>, home: Option<&LoadedRoom>) -> Self {
         Self {
+            remote: RemoteFeed::new(Arc::clone(&shared), home),
             shared,
             queue: VecDeque::new(),
             rounds: InFlightCounter::default(),
@@ -89,7 +92,7 @@ impl FollowerFanOut {
     /// returns the actions that count against their sender.
     pub(super) fn take(
         &mut self,
-        room: &Room,
+        home: &mut LoadedRoom,
         actions: Vec<RoomActionAfterWrite>,
         progress: &InFlightCounter,
         out: &mut Vec<RoutedStanzas>,
@@ -98,7 +101,7 @@ impl FollowerFanOut {
         for action in actions {
             match action {
                 RoomActionAfterWrite::Followers(output) => left.extend(
-                    self.add(room, output, progress, out)
+                    self.add(home, output, progress, out)
                         .into_iter()
                         .map(|(stanza, to)| RoomActionAfterWrite::Many(stanza, to)),
                 ),
@@ -110,7 +113,7 @@ impl FollowerFanOut {
 
     fn add(
         &mut self,
-        room: &Room,
+        home: &mut LoadedRoom,
         output: FollowerOutput,
         progress: &InFlightCounter,
         out: &mut Vec<RoutedStanzas>,
@@ -119,11 +122,14 @@ impl FollowerFanOut {
         let is_local = |user: &Jid| hosts.contains(user.domain());
         match output {
             FollowerOutput::Message(message) => {
-                let remote = room.remote_wrappers(&message, |it| is_local(it.as_jid()));
+                self.remote.publish(home, &message, progress, out);
                 self.enqueue(message, progress);
-                return remote.into_iter().map(addressed).collect();
+            }
+            FollowerOutput::Bounced(to, row) if !is_local(to.as_jid()) => {
+                self.remote.bounced(home, to, row)
             }
             FollowerOutput::Event(event) => {
+                let room = &home.room;
                 let has_room = self.queue.is_empty() && self.has_budget(&self.event_rounds, room);
                 if has_room && !event.is_stored {
                     let round = self.shared.permit().counted_on(&self.event_rounds);
@@ -137,7 +143,7 @@ impl FollowerFanOut {
             FollowerOutput::Update(update) if update.to.as_ref().is_some_and(is_local) => {
                 return vec![addressed(update)];
             }
-            FollowerOutput::Update(_) => {}
+            FollowerOutput::Update(_) | FollowerOutput::Bounced(..) => {}
             FollowerOutput::Refused => self.shared.metrics.refused_followers.increment(),
         }
         Vec::new()

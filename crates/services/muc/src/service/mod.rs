@@ -15,6 +15,7 @@ mod opening;
 mod posting;
 mod provisioning;
 mod refusal;
+mod remote_feed;
 mod search;
 mod store;
 
@@ -94,6 +95,7 @@ struct MucSharedState {
     /// so they cannot count against a client's limit.
     credit: Arc<SenderCredit>,
     fan_out: fan_out::FanOutBudget,
+    windows: remote_feed::ServerWindows,
 }
 
 /// The state of the MUC service that exists only once it accepts stanzas.
@@ -154,6 +156,7 @@ impl MucService {
                 room_quotas: ReloadableSettings::default(),
                 credit: SenderCredit::new(NO_LOAD),
                 fan_out: fan_out::FanOutBudget::default(),
+                windows: remote_feed::ServerWindows::default(),
             }),
             running: Arc::default(),
         }

@@ -60,10 +60,13 @@ impl Followers {
         self.list.contains_key(account)
     }
 
+    pub(crate) fn get(&self, account: &BareJid) -> Option<&FollowerRecord> {
+        self.list.get(account).or_else(|| self.former.get(account))
+    }
+
     /// A copy of the user's record, which may be empty.
     pub(crate) fn record(&self, account: &BareJid) -> FollowerRecord {
-        let found = self.list.get(account).or_else(|| self.former.get(account));
-        found.cloned().unwrap_or_default()
+        self.get(account).cloned().unwrap_or_default()
     }
 
     pub(crate) fn subscription(&self, user: &Jid) -> Option<&FollowerRecord> {

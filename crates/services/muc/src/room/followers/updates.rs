@@ -1,7 +1,7 @@
 //! Builds the updates that bring a room's archived messages to its followers.
 
-use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::cell::{LazyCell, OnceCell};
+use std::collections::{BTreeMap, HashMap};
 
 use rookery_archive::followers::SubscribedSpan;
 use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
@@ -27,6 +27,13 @@ pub(crate) struct PublishedMessage {
     pub(crate) previous: u64,
     /// The members who got a mention notification (XEP-0452), which wakes their phones already. Sorted.
     pub(crate) notified: Vec<Jid>,
+}
+
+/// Builds the wrappers for subscribers whose accounts are not on this server.
+pub(crate) struct RemoteWrappers<'a> {
+    room: &'a Room,
+    /// The earliest join among each occupant's clients.
+    joined_at: OnceCell<HashMap<&'a BareJid, u64>>,
 }
 
 impl PublishedMessage {
@@ -115,39 +122,51 @@ impl Room {
         shared_updates(&RoomUpdate::new(kind), &self.jid, "update", &stanzas, to)
     }
 
-    /// Wraps a message for each subscriber whose account is not on this server.
-    pub(crate) fn remote_wrappers(
+    pub(crate) fn remote_wrappers(&self) -> RemoteWrappers<'_> {
+        RemoteWrappers {
+            room: self,
+            joined_at: OnceCell::new(),
+        }
+    }
+}
+
+impl<'a> RemoteWrappers<'a> {
+    /// Wraps a logged message, if the subscriber gets it and was not in the room.
+    pub(crate) fn wrap(
         &self,
-        message: &PublishedMessage,
-        is_local: impl Fn(&BareJid) -> bool,
-    ) -> Vec<Stanza> {
-        let (node, order) = (EventNode::of_message(&message.stanza), message.row.order());
+        message: &Stanza,
+        row: StoredMessageId,
+        to: &BareJid,
+    ) -> Option<Stanza> {
+        let (node, order, access) = (
+            EventNode::of_message(message),
+            row.order(),
+            &self.room.access,
+        );
         let covers = |it: SubscribedSpan| {
             it.since < order && order <= it.until && EventNodes(it.nodes).contains(node)
         };
-        let mut remote = self
-            .access
-            .followers
-            .readers(order)
-            .filter(|(account, record)| !is_local(account) && record.spans().any(covers))
-            .peekable();
-        if remote.peek().is_none() {
-            return Vec::new();
-        }
         // Another server would give the wrapper to the joined client too.
-        let joined = self.joined_subscribers(message.row.time());
-        let absent = remote.filter(|(account, ..)| !joined.contains_key(account));
-        let is_archived =
-            self.access.has_archive() && Keeping::of(&message.stanza) >= Keeping::Archive;
-        let hint = (!is_archived).then_some(ProcessingHint::NoPermanentStore);
-        let wrap = |(account, _): (&BareJid, _)| {
-            let mut wrapper = node.wrap(&message.stanza, &message.row.to_string(), account);
-            if let Some(hint) = hint {
-                wrapper.append(hint.to_element());
+        let was_joined = || self.joined_at().get(to).is_some_and(|it| *it < row.time());
+        if !access.followers.get(to)?.spans().any(covers) || was_joined() {
+            return None;
+        }
+        let mut wrapper = node.wrap(message, &row.to_string(), to);
+        if !access.has_archive() || Keeping::of(message) < Keeping::Archive {
+            wrapper.append(ProcessingHint::NoPermanentStore.to_element());
+        }
+        Some(wrapper)
+    }
+
+    fn joined_at(&self) -> &HashMap<&'a BareJid, u64> {
+        self.joined_at.get_or_init(|| {
+            let mut times = HashMap::new();
+            for (occupant, client) in self.room.occupants.clients() {
+                let time = times.entry(&occupant.account).or_insert(u64::MAX);
+                *time = client.joined_at.min(*time);
             }
-            wrapper
-        };
-        absent.map(wrap).collect()
+            times
+        })
     }
 }
 
