@@ -219,6 +219,42 @@ async fn a_long_download_continues_after_a_resumption_and_a_restart_xep_0198_s5(
 }
 
 #[tokio::test]
+async fn late_answers_beyond_the_queue_become_errors_and_the_client_stays() {
+    let server = Server::start(options()).await.unwrap();
+    let mut romeo = romeo(&server).await;
+    let mut juliet = juliet(&server, true).await;
+    let asked = requests(REQUESTS, "get", "romeo@localhost/here", VCARD);
+    juliet.client.send(asked).await.unwrap();
+    juliet
+        .client
+        .tell("romeo@localhost/here", "wake up")
+        .await
+        .unwrap();
+    let mut answers = String::new();
+    for id in 0..REQUESTS {
+        let request = romeo.element().await.unwrap();
+        answers += &iq(
+            "result",
+            &id.to_string(),
+            request.attribute("from").unwrap(),
+            &large_vcard(),
+        );
+    }
+    romeo.send(answers).await.unwrap();
+    let mut errors = 0;
+    for id in 0..REQUESTS {
+        let answer = next_iq(&mut juliet).await;
+        assert_eq!(answer.attribute("id"), Some(&*id.to_string()));
+        errors += u32::from(answer.attribute("type") == Some("error"));
+    }
+    let replaced = "rookery_rate_limited_total{limiter=\"large_results\"}";
+    assert_eq!(server.metric(replaced).await.unwrap(), Some(errors.into()));
+    assert!(errors > 0);
+    send_and_pause(&mut juliet, requests(1, "get", "romeo@localhost", VCARD)).await;
+    read(&mut juliet, &mut BTreeSet::new(), 1).await;
+}
+
+#[tokio::test]
 async fn a_recipient_that_never_answers_holds_up_no_other_stanza() {
     let server = Server::start(options()).await.unwrap();
     let mut romeo = romeo(&server).await;

@@ -39,6 +39,11 @@ impl SessionQueueByteLimit {
         }
     }
 
+    /// The size of a full queue.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Reserves `bytes` in the session's queue. Returns `false` and reserves nothing if they do not
     /// fit.
     ///

@@ -48,6 +48,8 @@ label! {
         UnreadBytes = "unread_bytes",
         /// A client's requests begin to wait, because their answers might not fit into its output queue.
         OpenRequests = "open_requests",
+        /// A large IQ result did not fit into a client's output queue, and became an error.
+        LargeResults = "large_results",
     }
 }
 

@@ -11,10 +11,14 @@ use rookery_delivery::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
     SessionQueueByteLimit,
 };
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType};
 
 use crate::actor::{CloseSession, DeliverStanzas, SessionActor, SessionHandleDropped};
 use crate::metrics::{SessionLimitLabel, SessionMetrics};
 use crate::transfer::DeliveriesPausedForMove;
+
+/// Replacing a result of this size with an error would save little.
+const MAX_SMALL_RESULT_BYTES: usize = 2048;
 
 /// The handle through which an account's actor delivers to one session. It accepts stanzas as long as they fit within
 /// `session.max_outgoing_bytes`.
@@ -50,6 +54,34 @@ impl SessionDeliveryHandle {
         }
     }
 
+    /// Replaces with errors the large results of other servers and clients that would fill the queue. Returns the batch's size.
+    ///
+    /// Pacing cannot prevent this if a responder has been silent for long, and then answers all requests at once.
+    fn replace_excess_results(&self, batch: &mut [SessionDelivery]) -> usize {
+        let (queued, limit, mut bytes) = (self.budget.queued(), self.budget.limit(), 0);
+        for SessionDelivery { stanza, .. } in batch {
+            let before = queued + bytes;
+            if before + stanza.size() > limit / 16 * 15
+                && before > 0
+                && is_large_foreign_result(stanza)
+            {
+                let error = StanzaError::new(Condition::ResourceConstraint)
+                    .with_text("too many large answers arrived at once");
+                let id = stanza.id.as_deref().unwrap_or_default();
+                let mut replacement =
+                    Stanza::iq(IqType::Error, id).with_payload(error.to_element());
+                (replacement.from, replacement.to) = (stanza.from.take(), stanza.to.take());
+                *stanza = replacement;
+                self.metrics
+                    .limited
+                    .of(SessionLimitLabel::LargeResults)
+                    .increment();
+            }
+            bytes += stanza.size();
+        }
+        bytes
+    }
+
     /// Closes a session whose output queue has overflowed. This overrides an earlier close request
     /// that would have saved the session for resumption.
     fn overrun(&self) {
@@ -60,15 +92,26 @@ impl SessionDeliveryHandle {
     }
 }
 
+fn is_large_foreign_result(stanza: &Stanza) -> bool {
+    let is_foreign = |(from, to): (&Jid, &Jid)| from.is_full() || from.domain() != to.domain();
+    stanza.kind == StanzaType::Iq(IqType::Result)
+        && stanza.size() > MAX_SMALL_RESULT_BYTES
+        && stanza
+            .from
+            .as_ref()
+            .zip(stanza.to.as_ref())
+            .is_some_and(is_foreign)
+}
+
 impl SessionDeliverySink for SessionDeliveryHandle {
-    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, mut batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         // This guard keeps the session from ending until the batch is in its mailbox. If the batch
         // arrived after the resource was unbound, it would be rerouted after newer stanzas.
         let Some(_open) = self.budget.keep_open() else {
             let why = BatchRejectReason::Gone;
             return Err(RejectedBatch { why, batch });
         };
-        let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
+        let bytes = self.replace_excess_results(&mut batch);
         if self.is_overrun.load(Ordering::Relaxed) || !self.budget.try_reserve(bytes) {
             self.metrics
                 .limited
