@@ -29,7 +29,7 @@ const RACES: usize = 10;
 #[derive(Default)]
 pub(crate) struct Indirect {
     spools: BTreeMap<String, Spool>,
-    /// The rooms whose messages are in the archive of some subscriber.
+    /// The rooms whose archived messages are also in the archive of some subscriber.
     copied: HashSet<String>,
 }
 
@@ -60,6 +60,16 @@ fn configured<'a>(storage: Option<&'a Storage>, user: &str) -> Option<&'a Domain
 
 fn is_id_of(owner: &str, child: &Element) -> bool {
     child.is(StanzaId::NAME, ns::STANZA_ID) && child.attribute("by") == Some(owner)
+}
+
+/// Whether a wrapped message is in the room's archive. Subscribers get copies of the others under any option.
+fn has_id_of(room: &str, wrapper: &str) -> bool {
+    fn has(room: &str, parent: &Element) -> bool {
+        parent
+            .children()
+            .any(|it| is_id_of(room, it) || has(room, it))
+    }
+    parse_xml(wrapper).is_ok_and(|it| has(room, &it))
 }
 
 impl Indirect {
@@ -110,7 +120,7 @@ impl Output<'_> {
             && !peer.contains('/')
             && domain(peer) != domain(self.owner)
             && !copied.contains(peer)
-            && decode().is_ok_and(|it| it.xml.contains(MUCSUB))
+            && decode().is_ok_and(|it| it.xml.contains(MUCSUB) && has_id_of(peer, &it.xml))
         {
             copied.insert(peer.to_owned());
         }

@@ -167,7 +167,8 @@ fn received_messages_after_the_spool_wait_in_the_archive() {
 fn subscribers_share_the_room_s_archive_unless_they_have_copies() {
     let copy =
         "INSERT INTO archive (username, timestamp, peer, xml) VALUES ('a', 1, 'r@conference.h',
-        '<message><event><items node=\"urn:xmpp:mucsub:nodes:messages\"/></event></message>');";
+        '<message><event><items node=\"urn:xmpp:mucsub:nodes:messages\"><item><message>ID</message></item></items></event></message>');";
+    let id = "<stanza-id xmlns=\"urn:xmpp:sid:0\" by=\"r@conference.h\" id=\"1\"/>";
     let yaml = |it| {
         format!(
             "default_db: sql\nmodules: {{mod_muc: {{}}, mod_mam: {{user_mucsub_from_muc_archive: {it}}}}}"
@@ -177,7 +178,9 @@ fn subscribers_share_the_room_s_archive_unless_they_have_copies() {
         ("", Some(yaml(true)), true),
         ("", Some(yaml(false)), false),
         ("", None, true),
-        (copy, None, false),
+        (&copy.replace("ID", id), None, false),
+        // The room's archive was off when this copy was made.
+        (copy, None, true),
     ] {
         let sink = together(&format!("{ROOM}{rows}"), "", yaml.as_deref()).unwrap();
         let is_shared = |it: &Record| matches!(it, Record::Room(RoomData::SharedArchive { .. }));
