@@ -58,11 +58,9 @@ impl LoadedRoom {
             }
             RoomEffect::Republish(stanza) => out.extend(self.republish(&stanza)),
             RoomEffect::Event(event) => out.push(followers(FollowerOutput::Event(event))),
-            RoomEffect::UpdateAccount(update) => {
-                out.push(followers(FollowerOutput::Update(update)));
-            }
+            RoomEffect::UpdateAccount(it) => out.push(followers(FollowerOutput::Update(it))),
             RoomEffect::WrapperBounced(to, row) => {
-                out.push(followers(FollowerOutput::Bounced(to, row)))
+                out.push(followers(FollowerOutput::Bounced(to, row)));
             }
             RoomEffect::FollowerRefused => out.push(followers(FollowerOutput::Refused)),
             RoomEffect::NotifyAbsent(mut stanza, to) => {

@@ -126,7 +126,7 @@ impl FollowerFanOut {
                 self.enqueue(message, progress);
             }
             FollowerOutput::Bounced(to, row) if !is_local(to.as_jid()) => {
-                self.remote.bounced(home, to, row)
+                self.remote.bounced(home, to, row);
             }
             FollowerOutput::Event(event) => {
                 let room = &home.room;

@@ -2,22 +2,22 @@
 //! run it. That actor queues incoming stanzas, writes the room's changes to the store, and sends
 //! the room's stanzas.
 
+mod actions;
+
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
-    FlowControlPermit, FullJidBindStatus, HookEvent, InFlightCounter, RoutedPayload, RoutedStanzas,
-    ServiceStanza,
+    FullJidBindStatus, HookEvent, InFlightCounter, RoutedPayload, RoutedStanzas, ServiceStanza,
 };
 use rookery_homes::{
     ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
 use rookery_stanza::{
-    BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaType,
-    StoredMessageId,
+    BareJid, Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, StoredMessageId,
 };
 use rookery_storage::{FencedStoreWriter, StoreError};
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use super::membership::IndexedAuthors;
 use super::refusal::{is_join, is_retried, refusal};
 use super::remote_feed::LogPage;
 use super::{RoomContext, erasure, opening};
-use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
+use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
 use crate::room::RoomInputOutcome;
 use crate::room::followers::creates_room;
@@ -108,63 +108,6 @@ impl RoomActorState {
         Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
     }
 
-    /// Performs one of the room's actions, after the room's changes were stored. Returns the stanzas to send; an action
-    /// that needs the archive runs in a spawned task instead.
-    fn start(
-        &self,
-        out: RoomActionAfterWrite,
-        permit: Option<&FlowControlPermit>,
-        output: &mut ServiceOutput<Self>,
-    ) -> Option<RoutedPayload> {
-        let task = || (Arc::clone(&self.context), self.handle.entity().clone());
-        match out {
-            RoomActionAfterWrite::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
-            RoomActionAfterWrite::Many(stanza, to) => {
-                if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
-                    self.context.shared.metrics.recipients.observe(to.len());
-                }
-                return Some(RoutedPayload::Many(stanza, to));
-            }
-            RoomActionAfterWrite::Archive(request, view) => {
-                let (context, room) = task();
-                output.spawn(async move {
-                    let batch = context.answer_archive_query(&room, request, view).await;
-                    context.inlet.submit_with_backpressure(batch)?.await;
-                    None
-                });
-            }
-            RoomActionAfterWrite::Moderate(retraction, moderation) => {
-                let (context, room) = task();
-                output.spawn(async move {
-                    let id = retraction.id.clone();
-                    let found = context.store.retract(&room, retraction).await;
-                    Some(RoomActorEvent::Moderated(id, found, moderation))
-                });
-            }
-            RoomActionAfterWrite::Erase(erasure) => {
-                let (context, room) = task();
-                output.spawn(async move {
-                    let erased =
-                        (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
-                    Some(RoomActorEvent::Erased(erased.await, erasure))
-                });
-            }
-            RoomActionAfterWrite::EraseDeleted(author) => {
-                let (queue, context) =
-                    (Arc::clone(&self.deleted_authors), Arc::clone(&self.context));
-                let erased = queue.erase(context, self.handle.clone(), author, permit.cloned());
-                output.spawn(erased.map(|()| None));
-            }
-            RoomActionAfterWrite::CheckSession(client) => self.check_sessions(vec![client], output),
-            RoomActionAfterWrite::OptionsIgnored(names) => {
-                let (room, options) = (self.handle.entity(), format!("{:.500}", names.join(" ")));
-                tracing::warn!(%room, ?options, "a room's owner has set options that have no effect");
-            }
-            RoomActionAfterWrite::Followers(_) => {}
-        }
-        None
-    }
-
     /// Lists the changes of steps that no stanza has caused, if the hooks want events.
     fn with_changes(&self, mut steps: Vec<RoomWritesAndActions>) -> Vec<RoomWritesAndActions> {
         if let Some(home) = &self.home
@@ -200,12 +143,6 @@ impl RoomActorState {
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
             output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
         }
-    }
-
-    /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.
-    fn check_sessions(&self, clients: Vec<Jid>, output: &mut ServiceOutput<Self>) {
-        let bound = self.context.inlet.bind_statuses(clients.clone());
-        output.spawn(bound.map(|bound| Some(RoomActorEvent::Sessions(clients, bound))));
     }
 }
 
