@@ -191,7 +191,7 @@ impl Connection {
             return;
         };
         session.budget.release(delivery.stanza.size());
-        if let Some(row) = delivery.recovery.row() {
+        if let Some(row) = delivery.recovery.receipt() {
             send_to_session(&session.address, MessagesWrittenToSocket(vec![row]));
         }
     }

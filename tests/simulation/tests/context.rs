@@ -29,6 +29,8 @@ pub(crate) struct RunContext {
     checker: Mutex<Checker>,
     /// When the latest store outage ends.
     outage_end: Mutex<Option<Instant>>,
+    /// When the latest outage of the push service ends.
+    pub(crate) push_away_until: Mutex<Option<Instant>>,
     pub(crate) link_down_until: Mutex<Option<Instant>>,
     /// Until when each node handles no routing events.
     pub(crate) events_stalled_until: Mutex<BTreeMap<usize, Instant>>,
@@ -52,6 +54,7 @@ impl RunContext {
             node_rngs: Mutex::default(),
             checker: Mutex::default(),
             outage_end: Mutex::default(),
+            push_away_until: Mutex::default(),
             link_down_until: Mutex::default(),
             events_stalled_until: Mutex::default(),
             table_stalled_until: Mutex::default(),
@@ -75,6 +78,11 @@ impl RunContext {
 
     pub(crate) fn stop_failing(&self) {
         self.is_failing.store(false, Ordering::Relaxed);
+        *self.push_away_until.lock() = None;
+    }
+
+    pub(crate) fn is_push_service_away(&self) -> bool {
+        *self.push_away_until.lock() > Some(Instant::now())
     }
 
     /// Makes all store operations wait for this time, unless the server may still be catching up on the last outage.

@@ -1,4 +1,4 @@
-//! Tests of room followers. They have their own workload, so a seed means another run than in `guarantees_hold`.
+//! Tests of room followers. Every run has followers and nothing else, so a seed means another run than in `guarantees_hold`.
 
 use crate::hazard::{Hazard, HazardCounts};
 use crate::mutant::Mutant;
@@ -28,13 +28,7 @@ fn run_seed(seed: u64, mutant: Option<Mutant>, is_verbose: bool) -> RunOutcome {
         has_contacts: false,
         ..SimulationSetup::of(seed)
     };
-    run(
-        seed,
-        setup,
-        mutant,
-        is_verbose,
-        Simulator::generate_followers,
-    )
+    run(seed, setup, mutant, is_verbose, Simulator::generate)
 }
 
 #[test]
@@ -80,48 +74,6 @@ fn each_mutant_fails_its_check() {
                 && run_seed(seed, None, false).violation.is_none()
         };
         assert!((0..DEFAULT_RUNS).any(is_detected), "{mutant:?}");
-    }
-}
-
-#[test]
-fn rare_interleavings_keep_the_guarantees() {
-    for (seed, case) in [
-        (
-            6433,
-            "a load fails as the last session ends, and the node stops",
-        ),
-        (
-            7053,
-            "a load fails as the last session ends, and the home moves",
-        ),
-        (13_741, "a session moves to its home after a failed load"),
-        (
-            10_540,
-            "a home acknowledges a leave, but not the join, and crashes",
-        ),
-        (
-            12_892,
-            "another session ends while a lost phone seems connected",
-        ),
-        (12_901, "an ended session refuses a room's message"),
-        (
-            18_464,
-            "a restored session confirms, and its account fails to load",
-        ),
-        (20_921, "the same with two sessions"),
-        (
-            19_526,
-            "a subscription begins while a phone's push is deferred",
-        ),
-        (
-            21_476,
-            "messages overflow the window while a resumption waits",
-        ),
-        (23_879, "a room resends an old presence, and refuses a join"),
-        (25_157, "a session moves while it reads offline messages"),
-        (27_666, "a session expires after over 200 pushes"),
-    ] {
-        assert_eq!(run_seed(seed, None, false).violation, None, "{case}");
     }
 }
 

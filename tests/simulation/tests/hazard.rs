@@ -55,6 +55,8 @@ pub(crate) enum Hazard {
     RowHandedToSeveral,
     HomeRestarted,
     PushSent,
+    /// The push service was away.
+    PushRefused,
     QueuedForDetachedClient,
     // The following hazards need several nodes.
     AccountLeftNode,
@@ -143,6 +145,7 @@ pub(crate) const MIN_OCCURRENCES: &[(Hazard, u64)] = &[
     (Hazard::RowHandedToSeveral, 1000),
     (Hazard::HomeRestarted, 50),
     (Hazard::PushSent, 10000),
+    (Hazard::PushRefused, 1000),
     (Hazard::QueuedForDetachedClient, 1000),
     (Hazard::AccountLeftNode, 1000),
     (Hazard::HomeRebuilt, 1000),

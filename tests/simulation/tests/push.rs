@@ -1,52 +1,50 @@
-//! Stand-in for push notifications (XEP-0357).
+//! Stand-ins for the push feature (XEP-0357) and for a push service that is sometimes away.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use rookery_extension::{
-    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, UndeliveredMessage,
-    UndeliveredMessageHandler,
+use rookery_delivery::{
+    DomainService, RejectedStanza, SenderCredit, ServiceStanza, ServiceStanzaSink,
+    StanzaAndByteCount, UnreachableReason,
 };
-use rookery_stanza::{Jid, StanzaError};
+use rookery_extension::{
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, NOTIFICATION_ID_PREFIX,
+    UndeliveredMessage, UndeliveredMessageHandler, WakeableDevice,
+};
+use rookery_stanza::{IqType, Jid, Stanza, StanzaError};
+use rookery_xml::Element;
+use tokio::time::Instant;
 
-use crate::checker::PHONE;
+use crate::checker::{PHONE, PHONE_DEVICE};
 use crate::context::RunContext;
 use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 use crate::node::NodeProcess;
 
-/// Feature that reports to the checker which messages trigger a push notification.
-#[derive(Debug)]
-pub(crate) struct PushObserver {
+const SERVICE: &str = "push.sim.example";
+
+/// The feature and the service of one process. Each account has a device that never connects, and a phone.
+#[derive(Clone, Debug)]
+pub(crate) struct SimulatedPush {
     context: Arc<RunContext>,
     process: Arc<NodeProcess>,
+    pub(crate) inlet: Arc<OnceLock<Arc<dyn ServiceStanzaSink>>>,
 }
 
-impl PushObserver {
+impl SimulatedPush {
     pub(crate) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>) -> Self {
         Self {
             context: Arc::clone(context),
             process: Arc::clone(process),
-        }
-    }
-
-    /// Reports the messages unless the phone is online, as the push feature does.
-    fn wake_phone(&self, messages: &[UndeliveredMessage<'_>], account: AccountView<'_>) {
-        let phone = account.session(&account.jid.with_resource(PHONE).unwrap());
-        if !phone.is_some_and(|it| it.is_connected && it.presence.is_some()) {
-            for message in messages {
-                self.context
-                    .checker()
-                    .phone_woken(account.jid, message.stanza);
-            }
+            inlet: Arc::default(),
         }
     }
 }
 
-impl Feature for PushObserver {
+impl Feature for SimulatedPush {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec {
-            name: "calls",
+            name: "push",
             ..FeatureSpec::EMPTY
         }
     }
@@ -56,28 +54,38 @@ impl Feature for PushObserver {
     }
 }
 
-impl UndeliveredMessageHandler for PushObserver {
-    fn on_messages_waiting(
+impl UndeliveredMessageHandler for SimulatedPush {
+    fn devices<'a>(&self, _: AccountView<'a>) -> Vec<WakeableDevice<'a>> {
+        let phone = WakeableDevice {
+            key: PHONE_DEVICE,
+            resource: Some(PHONE),
+            client: None,
+        };
+        vec![WakeableDevice::ANY, phone]
+    }
+
+    fn wake(
         &self,
+        device: u64,
         messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         if self.process.is_dead() {
             return Vec::new();
         }
-        if self.context.setup.has_followers {
-            self.wake_phone(messages, account);
-        }
-        let numbers = messages
-            .iter()
-            .filter_map(|message| inspect::number(message.stanza));
-        for number in numbers {
-            self.context.record(Hazard::PushSent);
-            self.context.checker().pushed(account.jid, number);
-        }
-        // Return an action that has no effect. Without any action, the account's actor would report these messages
-        // again.
-        vec![FeatureAction::UnsubscribeFromPushes("calls")]
+        let messages: Vec<_> = messages.iter().map(|it| it.stanza).collect();
+        let number = self
+            .context
+            .checker()
+            .push_requested(account.jid, device, &messages);
+        let request = Stanza::iq(IqType::Set, format!("{NOTIFICATION_ID_PREFIX}{number}"));
+        let request = request
+            .with_from(account.jid.to_jid())
+            .with_to(Jid::parse(SERVICE).unwrap());
+        vec![FeatureAction::Send(request.with_payload(Element::new(
+            "notification",
+            "urn:xmpp:push:0",
+        )))]
     }
 
     fn can_wake(&self, device: &Jid, _: AccountView<'_>) -> bool {
@@ -94,5 +102,42 @@ impl UndeliveredMessageHandler for PushObserver {
         _: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         Vec::new()
+    }
+}
+
+impl DomainService for SimulatedPush {
+    fn domains(&self) -> Vec<String> {
+        vec![SERVICE.to_owned()]
+    }
+
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+        let (request, inlet) = (&outward.stanza, self.inlet.get().unwrap());
+        if let Some(number) =
+            inspect::numbered(request, NOTIFICATION_ID_PREFIX).filter(|_| !self.process.is_dead())
+        {
+            if self.context.is_push_service_away() {
+                self.context.record(Hazard::PushRefused);
+                self.context
+                    .checker()
+                    .log_event(|| format!("   the service refuses push {number}"));
+                return Err(Box::new(RejectedStanza {
+                    service_stanza: outward,
+                    why: UnreachableReason::NotConnected,
+                }));
+            }
+            self.context.record(Hazard::PushSent);
+            self.context.checker().push_taken(number);
+            let mut result =
+                Stanza::iq(IqType::Result, format!("{NOTIFICATION_ID_PREFIX}{number}"));
+            (result.from, result.to) = (request.to.clone(), request.from.clone());
+            let load = StanzaAndByteCount {
+                stanzas: 1,
+                bytes: 1,
+            };
+            let permit = SenderCredit::new(load).take(load, Instant::now().into_std());
+            inlet.submit(vec![(result, None)], permit);
+        }
+        inlet.written(request.kind);
+        Ok(())
     }
 }

@@ -49,7 +49,7 @@ impl SimulationSetup {
             has_bursts: seed % 19 < 3,
             has_contacts: seed % 29 < 7,
             has_overlapping_faults: seed % 23 < 5,
-            has_followers: false,
+            has_followers: seed % 31 < 5,
             has_last_activity: false,
         }
     }

@@ -107,7 +107,9 @@ impl ClientOutputQueue {
     pub(crate) fn flushed(&mut self) -> FlushedOutput {
         self.passed_bytes = 0;
         let taken = std::mem::take(&mut self.in_transport);
-        let rows = taken.iter().filter_map(|delivery| delivery.recovery.row());
+        let rows = taken
+            .iter()
+            .filter_map(|delivery| delivery.recovery.receipt());
         FlushedOutput {
             bytes: taken.iter().map(|delivery| delivery.stanza.size()).sum(),
             rows: rows.collect(),

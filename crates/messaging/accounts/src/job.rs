@@ -16,7 +16,7 @@ use rookery_storage::{
 use tokio::sync::watch;
 
 use crate::account::{
-    Account, AccountStoreOperation, DIRECTED, EffectsAwaitingStoreWrite, MessageLogSummary,
+    Account, AccountStoreOperation, BADGE, DIRECTED, EffectsAwaitingStoreWrite, MessageLogSummary,
     PAGE_ROWS, StoreJobResults, UnackedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
@@ -223,6 +223,7 @@ pub async fn open_account(
 ) -> Result<(OpenForWritingResult, UnackedMessageSummary), StoreError> {
     let own = [
         removal::REMOVED_CONTACT_KIND,
+        BADGE,
         DIRECTED,
         RoomServices::KIND,
         rookery_storage::access::KIND,

@@ -12,6 +12,7 @@
 
 pub mod classification;
 pub mod copied;
+mod excerpt;
 pub mod followers;
 pub mod preferences;
 pub mod query;
@@ -21,4 +22,5 @@ pub mod tombstone;
 pub use classification::{
     CarbonEligibility, MessageClassification, MessageContentKind, PushUrgency, SenderOrRecipient,
 };
+pub use excerpt::excerpt;
 pub use query::ArchiveQuery;

@@ -53,6 +53,9 @@ pub enum UndeliveredStanzaRecovery {
     /// A carbon of a message that was resent after a crash. The session drops the carbon if it has already seen this
     /// message id or a newer one.
     RepeatedCopy(StoredMessageId),
+    /// Like `Session`, for a room's message to an occupant who has also subscribed to the room. The session confirms this
+    /// position once the client has the message, so that no later login gets it again.
+    Occupant(StoredMessageId),
 }
 
 /// Why a session is asked to end.
@@ -137,7 +140,7 @@ impl UndeliveredStanzaRecovery {
     pub fn digest(self) -> Option<u64> {
         match self {
             Self::Unstored(digest) => Some(digest),
-            Self::Session | Self::Log(_) | Self::Copy(_) | Self::RepeatedCopy(_) => None,
+            _ => None,
         }
     }
 
@@ -145,8 +148,21 @@ impl UndeliveredStanzaRecovery {
     pub fn row(self) -> Option<StoredMessageId> {
         match self {
             Self::Log(row) => Some(row),
-            Self::Session | Self::Unstored(_) | Self::Copy(_) | Self::RepeatedCopy(_) => None,
+            _ => None,
         }
+    }
+
+    /// The position of [`Self::Occupant`].
+    pub fn occupant_position(self) -> Option<StoredMessageId> {
+        match self {
+            Self::Occupant(position) => Some(position),
+            _ => None,
+        }
+    }
+
+    /// The id that the session confirms once the client has the stanza.
+    pub fn receipt(self) -> Option<StoredMessageId> {
+        self.row().or_else(|| self.occupant_position())
     }
 }
 

@@ -27,7 +27,7 @@ use crate::session_events::{PresenceEvent, SessionEventHandler};
 use crate::sessions::SessionView;
 use crate::spec::FeatureSpec;
 use crate::stream_feature::{StreamFeature, StreamFeatureStage};
-use crate::undelivered::{UndeliveredMessage, UndeliveredMessageHandler};
+use crate::undelivered::UndeliveredMessageHandler;
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
@@ -366,57 +366,6 @@ impl InstalledFeatures {
         events
             .flat_map(|events| {
                 catch_unwind(AssertUnwindSafe(|| ask(&**events))).unwrap_or_default()
-            })
-            .collect()
-    }
-
-    /// Tells the features about messages that no active client has received, so that they can send push notifications.
-    /// Returns the actions that they request.
-    pub fn on_messages_waiting(
-        &self,
-        messages: &[UndeliveredMessage<'_>],
-        account: AccountView<'_>,
-    ) -> Vec<FeatureAction> {
-        self.dispatch_to_waiting_handlers(|waiting| waiting.on_messages_waiting(messages, account))
-    }
-
-    /// Notifies the features that a session that had joined MUC rooms has ended, because its client
-    /// did not resume it in time. Returns the actions that they request.
-    pub fn on_session_expired(
-        &self,
-        session: &Jid,
-        account: AccountView<'_>,
-    ) -> Vec<FeatureAction> {
-        self.dispatch_to_waiting_handlers(|waiting| waiting.on_session_expired(session, account))
-    }
-
-    /// Whether a feature can wake the device that has this full JID.
-    pub fn can_wake(&self, device: &Jid, account: AccountView<'_>) -> bool {
-        let mut handlers = self.inner.waiting_message_handlers.iter();
-        handlers.any(|it| it.can_wake(device, account))
-    }
-
-    /// Notifies the features of an IQ reply to the account, such as from a push service, and returns their actions.
-    pub fn on_iq_reply(
-        &self,
-        from: &Jid,
-        id: &str,
-        answer: Result<(), &StanzaError>,
-        account: AccountView<'_>,
-    ) -> Vec<FeatureAction> {
-        self.dispatch_to_waiting_handlers(|waiting| waiting.on_iq_reply(from, id, answer, account))
-    }
-
-    /// Calls `ask` on each handler of undelivered messages, such as the push notifier, and collects
-    /// the actions. Skips a handler that panics.
-    fn dispatch_to_waiting_handlers(
-        &self,
-        ask: impl Fn(&dyn UndeliveredMessageHandler) -> Vec<FeatureAction>,
-    ) -> Vec<FeatureAction> {
-        let waiting = self.inner.waiting_message_handlers.iter();
-        waiting
-            .flat_map(|waiting| {
-                catch_unwind(AssertUnwindSafe(|| ask(&**waiting))).unwrap_or_default()
             })
             .collect()
     }

@@ -70,7 +70,9 @@ pub use spec::{
     DiscoIdentity, FeatureSpec, HostDiscoFormBuilder, SupportStatus, SupportedStandard,
 };
 pub use stream_feature::{StreamFeature, StreamFeatureStage};
-pub use undelivered::{UndeliveredMessage, UndeliveredMessageHandler};
+pub use undelivered::{
+    NOTIFICATION_ID_PREFIX, UndeliveredMessage, UndeliveredMessageHandler, WakeableDevice,
+};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {

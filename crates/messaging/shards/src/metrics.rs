@@ -157,6 +157,8 @@ pub(crate) struct RouterMetrics {
     /// The longest input queue of any account; sampled once a second.
     pub(crate) longest_queue: MaxGauge,
     pub(crate) backlogged: Gauge,
+    pub(crate) untaken_notifications: Gauge,
+    pub(crate) abandoned_notifications: Counter,
     /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
     pub(crate) routed: CounterFamily2<StanzaKind, RoutingOutcome>,
@@ -194,6 +196,8 @@ impl RouterMetrics {
             ),
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", MAILBOX_MESSAGES_HELP),
+            untaken_notifications: registry.gauge("push_waiting_notifications", "Push notifications that their services have not taken yet."),
+            abandoned_notifications: registry.counter("push_abandoned_notifications_total", "Push notifications that were given up before their services had taken them."),
             backlogged: registry.gauge("sessions_backlogged", "Sessions whose one-to-one messages wait in the account's log for a slow or sleeping client."),
 longest_queue: registry
                 .family::<MaxGauge, (StateMachineLabel,)>(

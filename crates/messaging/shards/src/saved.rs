@@ -11,7 +11,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::homes::AccountRouter;
-use crate::shard::RestoreSession;
+use crate::shard::{ListHandovers, RestoreHandover, RestoreSession};
 
 /// The serialised sessions of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct SavedAccount {
     pub unannounced: Vec<Jid>,
     /// Whether the sessions must send their presence and probes again, because other nodes saved theirs much earlier.
     pub repeats_presence: bool,
+    /// The account's [unfinished work](rookery_accounts::Account::handover); empty if it had none.
+    pub handover: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -43,6 +45,8 @@ struct SavedAccountRecord {
     unannounced: Vec<String>,
     #[prost(bool, tag = "5")]
     repeats_presence: bool,
+    #[prost(bytes = "bytes", tag = "6")]
+    handover: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -90,6 +94,20 @@ impl AccountRouter {
         });
         join_all(wake).await;
     }
+
+    /// The unfinished work of the accounts on this node.
+    pub(crate) async fn handovers(&self) -> Vec<(BareJid, Bytes)> {
+        let shards = self.shards.all();
+        let lists = join_all(shards.iter().map(|shard| shard.send(ListHandovers))).await;
+        lists.into_iter().flatten().flatten().collect()
+    }
+
+    pub(crate) async fn restore_handover(&self, account: BareJid, work: Bytes) {
+        let home = self.shards.index_of(account.as_jid());
+        self.shards
+            .send_to_shard(home, RestoreHandover(account, work))
+            .await;
+    }
 }
 
 // === impl SavedAccount ===
@@ -102,6 +120,7 @@ impl SavedAccount {
             sessions: Vec::new(),
             unannounced: Vec::new(),
             repeats_presence: false,
+            handover: Bytes::new(),
         }
     }
 }
@@ -128,6 +147,7 @@ impl VersionedRecord for SavedAccount {
             sessions: sessions.collect(),
             unannounced: resources.map(str::to_owned).collect(),
             repeats_presence: self.repeats_presence,
+            handover: self.handover.clone(),
         };
         prost::Message::encode_to_vec(&message)
     }
@@ -157,6 +177,7 @@ impl VersionedRecord for SavedAccount {
             account,
             legacy_state: message.known,
             repeats_presence: message.repeats_presence,
+            handover: message.handover,
         })
     }
 }
@@ -183,6 +204,7 @@ mod tests {
             sessions: vec![(key, Bytes::from_static(b"session"))],
             unannounced: Vec::new(),
             repeats_presence: false,
+            handover: Bytes::new(),
         }
     }
 

@@ -115,7 +115,12 @@ impl SessionSaver {
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
     pub async fn restore(&self, contents: Bytes, router: &AccountRouter) {
-        let accounts = stream::iter(SavedSessionsFileReader(contents));
+        let mut handovers = Vec::new();
+        let accounts = stream::iter(SavedSessionsFileReader(contents)).inspect(|it| {
+            handovers.extend(
+                (!it.handover.is_empty()).then(|| (it.account.clone(), it.handover.clone())),
+            );
+        });
         let restoring = accounts.map(|account| self.restore_account(account, router));
         let mut restoring = restoring.buffer_unordered(RESTORE_CONCURRENCY);
         let (mut count, mut unannounced) = (0, Vec::new());
@@ -126,6 +131,10 @@ impl SessionSaver {
         if count > 0 {
             Self::until_registered(router).await;
             tracing::info!(count, "restored saved sessions; their clients can resume");
+        }
+        drop(restoring);
+        for (account, work) in handovers {
+            router.restore_handover(account, work).await;
         }
         router.sessions_lost(unannounced).await;
     }
@@ -378,10 +387,27 @@ pub(crate) fn encode(
             .unannounced
             .push(jid);
     }
+    encode_accounts(accounts.into_values().map(|it| SavedAccount {
+        repeats_presence,
+        ..it
+    }))
+}
+
+/// Encodes the accounts' unfinished work, to be appended to the file.
+pub(crate) fn encode_handovers(handovers: Vec<(BareJid, Bytes)>) -> Vec<u8> {
+    encode_accounts(
+        handovers
+            .into_iter()
+            .map(|(account, handover)| SavedAccount {
+                handover,
+                ..SavedAccount::new(&account)
+            }),
+    )
+}
+
+fn encode_accounts(accounts: impl Iterator<Item = SavedAccount>) -> Vec<u8> {
     let mut contents = Vec::new();
-    for mut saved_account in accounts.into_values() {
-        saved_account.repeats_presence = repeats_presence;
-        let record = saved_account.to_record();
+    for record in accounts.map(|it| it.to_record()) {
         contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
         contents.extend_from_slice(&record);
     }

@@ -50,7 +50,7 @@ pub struct Shutdown<'a> {
 /// The result of a shutdown.
 #[derive(Debug, Default)]
 pub struct ShutdownOutcome {
-    /// The serialised sessions, for [`SessionSaver::restore`].
+    /// The serialised sessions and the accounts' unfinished work, for [`SessionSaver::restore`].
     pub saved: Vec<u8>,
     /// The number of those sessions.
     pub saved_sessions: usize,
@@ -102,6 +102,9 @@ impl Shutdown<'_> {
             // The other nodes have stopped meanwhile, and may have saved sessions before these had ended.
             outcome.saved = saving::encode(Vec::new(), bound, false);
         }
+        outcome
+            .saved
+            .extend(saving::encode_handovers(self.router.handovers().await));
         outcome
     }
 

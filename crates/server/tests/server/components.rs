@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use rookery_testkit::{
-    Client, Cluster, MockHttpService, Server, ServerEvent, ServerOptions, free_address, http,
+    Client, ClientError, Cluster, MockHttpService, Server, ServerEvent, ServerOptions,
+    free_address, http,
 };
 use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
@@ -44,26 +45,38 @@ struct Peer {
     jid: String,
 }
 
+pub(crate) async fn connect_component(
+    address: SocketAddr,
+    name: &str,
+) -> Result<Client, ClientError> {
+    let mut stream = Client::connect(address).await?;
+    let namespaces =
+        "xmlns='jabber:component:accept' xmlns:stream='http://etherx.jabber.org/streams'";
+    stream
+        .send(format!("<stream:stream to='{name}' {namespaces}>"))
+        .await?;
+    let ServerEvent::Header(header) = stream.receive().await? else {
+        panic!("no stream header")
+    };
+    let mut proof = String::new();
+    for byte in Sha1::digest(format!("{}long enough", attribute(&header, " id"))) {
+        write!(proof, "{byte:02x}").unwrap();
+    }
+    stream
+        .send(format!("<handshake>{proof}</handshake>"))
+        .await?;
+    if stream.element().await?.name() != "handshake" {
+        return Err(std::io::Error::other("the handshake is refused").into());
+    }
+    Ok(stream)
+}
+
 impl Peer {
     async fn component(address: SocketAddr, name: &str) -> Self {
-        let mut peer = Self {
-            stream: Client::connect(address).await.unwrap(),
+        Self {
+            stream: connect_component(address, name).await.unwrap(),
             jid: name.to_owned(),
-        };
-        peer.send(format!(
-            "<stream:stream to='{name}' xmlns='jabber:component:accept' xmlns:stream='http://etherx.jabber.org/streams'>"
-        )).await;
-        let ServerEvent::Header(header) = peer.stream.receive().await.unwrap() else {
-            panic!("no stream header")
-        };
-        let id = attribute(&header, " id");
-        let mut proof = String::new();
-        for byte in Sha1::digest(format!("{id}long enough")) {
-            write!(proof, "{byte:02x}").unwrap();
         }
-        peer.send(format!("<handshake>{proof}</handshake>")).await;
-        peer.until("<handshake").await;
-        peer
     }
 
     async fn user(server: &Server, name: &str) -> Self {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_archive::MessageContentKind;
 use rookery_extension::{AccountData, AccountView};
+use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Jid, Stanza, ns};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
@@ -156,7 +157,7 @@ pub(crate) fn allows_push(message: &Stanza, account: AccountView<'_>) -> bool {
     match setting {
         None => true,
         Some(ChatPushSetting::Never) => false,
-        Some(ChatPushSetting::OnMention) => mentions(message, account),
+        Some(ChatPushSetting::OnMention) => mentions(&mucsub::content(message), account),
     }
 }
 

@@ -40,6 +40,7 @@ pub const ALL: &[&str] = &[
     "pubsub_item",
     "pubsub_node",
     "push",
+    "push_badge",
     "removed_contact",
     "room_position",
     "room_service",

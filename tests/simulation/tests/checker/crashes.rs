@@ -3,6 +3,7 @@
 use rookery_stanza::BareJid;
 
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 
 use super::Checker;
 use crate::disk::Disk;
@@ -14,6 +15,20 @@ impl Checker {
     pub(crate) fn crashed(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.copied.clear();
         self.faults.crashes.insert(node, None);
+        let homes = self
+            .owners
+            .iter()
+            .filter(|it| *it.1 == node)
+            .map(|it| it.0.clone());
+        let sessions = self
+            .sessions
+            .values()
+            .filter(|it| it.node.is_none_or(|it| it == node));
+        let all = self.begun.iter().filter(|_| is_alone).cloned();
+        let accounts = homes.chain(all).chain(sessions.map(|it| it.jid.bare()));
+        self.faults
+            .hosted
+            .extend(accounts.map(|it| ((it, node), Instant::now())));
         self.followers.positions.node_crashed();
         self.exited((node, is_alone), disk)
     }
@@ -21,7 +36,6 @@ impl Checker {
     /// Records the end of a node's process, whether graceful or not.
     pub(crate) fn exited(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.has_exited = true;
-        self.forget_pushes(|_| true);
         self.remove_sessions_of(node);
         self.forget_lost_sessions();
         self.unpersisted.clear();
@@ -31,9 +45,6 @@ impl Checker {
         }
         let mut in_logs = BTreeSet::new();
         for (account, _, info) in disk.rows() {
-            if info.is_owed {
-                self.perhaps_pushed.insert((account.clone(), info.number));
-            }
             in_logs.insert((account, info.number));
         }
         let mut hazards = Vec::new();

@@ -38,6 +38,7 @@ pub(crate) enum Breach {
     ResentAfterError,
     CarbonLost,
     PushMissing,
+    PushRepeated,
     PositionLost,
 }
 
@@ -51,6 +52,10 @@ pub(crate) enum Excuse {
     FullPeerQueue(Breach),
     /// Holds for all accounts, because a stanza may pass through any node.
     Crash(Breach),
+    /// The crashed node had the account's actor or one of its sessions.
+    OwnCrash(Breach),
+    /// The account's actor has just started.
+    Move(Breach),
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +68,8 @@ pub(crate) struct FaultRecord {
     pub(super) crashes: BTreeMap<usize, Option<Instant>>,
     /// The account, room or service of each failed operation, and when the operation had returned at the latest.
     failures: Vec<(BareJid, Instant)>,
+    /// When each node last had an account's actor, or crashed with one of its sessions.
+    pub(super) hosted: BTreeMap<(BareJid, usize), Instant>,
     outage_end: Option<Instant>,
     used: RefCell<Vec<Hazard>>,
 }
@@ -81,6 +88,21 @@ impl FaultRecord {
     pub(super) fn excuse_by_crash_since(&self, breach: Breach, since: Option<Instant>) -> bool {
         let mut ends = self.crashes.values();
         ends.any(|end| end.is_none() || *end >= since) && self.count(Excuse::Crash(breach))
+    }
+
+    /// Whether a node has crashed that has had this account `since` then.
+    pub(super) fn excuse_by_crash_of(
+        &self,
+        breach: Breach,
+        account: &BareJid,
+        since: Option<Instant>,
+    ) -> bool {
+        let is_concerned = |(node, end): (&usize, &Option<Instant>)| {
+            let until = self.hosted.get(&(account.clone(), *node));
+            (end.is_none() || *end >= since)
+                && until.is_some_and(|it| Some(*it + FAILOVER_TIME) >= since)
+        };
+        self.crashes.iter().any(is_concerned) && self.count(Excuse::OwnCrash(breach))
     }
 
     /// Records that a node was declared dead, or has started again.

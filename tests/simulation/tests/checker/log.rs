@@ -38,7 +38,11 @@ impl Checker {
     /// Records that a node has opened the message log of the account or room `key`. From now on, no other node may
     /// append to it.
     pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
-        self.owners.insert(key.clone(), node);
+        if let Some(former) = self.owners.insert(key.clone(), node) {
+            self.faults
+                .hosted
+                .insert((key.clone(), former), Instant::now());
+        }
     }
 
     /// Checks that `node`, which is appending to the message log of `key`, is the node that opened that log most
@@ -88,6 +92,7 @@ impl Checker {
             ..
         } = appended;
         self.check_stable_id(&account, number, row);
+        self.pushes.stored(&account, number);
         let known = to.as_deref().unwrap_or_default();
         let message = self.messages.get(&number);
         if message.is_some_and(|message| message.to == account) {

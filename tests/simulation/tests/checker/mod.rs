@@ -43,6 +43,7 @@ use faults::{Breach, FaultRecord};
 pub(crate) use followers::{Follower, MembershipChange, PHONE};
 pub(crate) use log::PendingLogMessage;
 use order::ReceivedStanzaHistory;
+pub(crate) use push::PHONE_DEVICE;
 use rooms::{TrackedOccupant, TrackedRoomMessage};
 use services::ServiceTraffic;
 use sessions::TrackedSession;
@@ -144,9 +145,7 @@ pub(crate) struct Checker {
     presence: presence::KnownPresence,
     /// Confirmations that a session must retry, because the mailbox of its account's actor was full.
     refused_confirmations: BTreeSet<(StreamId, StoredMessageId)>,
-    /// Messages that have triggered a push notification. `perhaps_pushed` holds those for which that is uncertain.
-    pushed: BTreeSet<(BareJid, u64)>,
-    perhaps_pushed: BTreeSet<(BareJid, u64)>,
+    pushes: push::TrackedPushes,
     /// When each account's actor last moved to another node.
     moved: BTreeMap<BareJid, Instant>,
     /// Accounts whose actor has started at least once.
@@ -326,6 +325,7 @@ impl Checker {
             return self.handed_to_ended(to, delivery);
         };
         let account = session.jid.bare();
+        self.pushes.handed(&account, stanza);
         if !session.is_bound() {
             hazards.push(Hazard::HandedWhileBinding);
         }
@@ -450,6 +450,7 @@ impl Checker {
     pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   {client} has {rows:?}"));
         self.confirms_positions(client, rows);
+        self.cancel_pushes(&client.bare(), rows);
         self.read
             .extend(rows.iter().map(|row| (client.bare(), *row)));
         let rows = rows.iter().map(|row| (client.clone(), *row));

@@ -1,47 +1,182 @@
-//! Checks that messages stored for later delivery trigger push notifications (XEP-0357).
+//! Checks that the push service (XEP-0357) is told of each message that needs it, and only once.
 
-use rookery_stanza::{BareJid, StoredMessageId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rookery_extension::WakeableDevice;
+use rookery_stanza::payload::mucsub;
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use tokio::time::Instant;
 
-use super::Breach;
-use super::Checker;
+use super::{Breach, Checker, Excuse};
 use crate::disk::Disk;
+use crate::inspect;
+
+/// The key of each account's phone.
+pub(crate) const PHONE_DEVICE: u64 = 1;
+
+/// An account, one of its devices, and the number of a message.
+type DeviceMessage = (BareJid, u64, u64);
+
+/// A message in a notification, with its room and its id there.
+type NamedMessage = (DeviceMessage, Option<(BareJid, StoredMessageId)>);
+
+/// How long after its start an account's actor may wait for the state of the previous one.
+const MOVE_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct TrackedPushes {
+    requests: Vec<Vec<NamedMessage>>,
+    /// The messages for which the next notification of their device stands too.
+    untaken: BTreeSet<DeviceMessage>,
+    covered: BTreeSet<DeviceMessage>,
+    /// When the service took a notification that named the message.
+    taken: BTreeMap<NamedMessage, Instant>,
+    /// When a session of an account was last given a message.
+    handed: BTreeMap<(BareJid, u64), Instant>,
+    /// When each account's actor last started.
+    began: BTreeMap<BareJid, Instant>,
+}
+
+impl TrackedPushes {
+    pub(super) fn covers(&self, account: &BareJid, device: u64, number: u64) -> bool {
+        self.covered.contains(&(account.clone(), device, number))
+    }
+
+    /// A device that is woken fetches all earlier messages.
+    pub(super) fn stored(&mut self, account: &BareJid, number: u64) {
+        self.untaken
+            .insert((account.clone(), WakeableDevice::ANY.key, number));
+    }
+
+    pub(super) fn handed(&mut self, account: &BareJid, stanza: &Stanza) {
+        if let Some(number) = number_of(stanza) {
+            self.handed
+                .insert((account.clone(), number), Instant::now());
+        }
+    }
+
+    /// Whether a session has got the message after its notification, and the account was unloaded in between.
+    fn is_new_again(&self, account: &BareJid, number: u64, since: Instant) -> bool {
+        let handed = self.handed.get(&(account.clone(), number));
+        [handed, self.began.get(account)]
+            .iter()
+            .all(|it| *it >= Some(&since))
+    }
+}
+
+fn in_room(message: &Stanza) -> Option<(BareJid, StoredMessageId)> {
+    Some((
+        message.from.as_ref()?.bare(),
+        StanzaId::row_of_room(message)?,
+    ))
+}
+
+fn number_of(message: &Stanza) -> Option<u64> {
+    inspect::number(message).or_else(|| inspect::numbered(&mucsub::content(message), "said"))
+}
 
 impl Checker {
-    /// Records a push notification for a message, and checks that it is not a duplicate.
-    pub(crate) fn pushed(&mut self, account: &BareJid, number: u64) {
-        self.log_event(|| format!("   {account} gets a push for message {number}"));
-        let is_new = self.pushed.insert((account.clone(), number));
-        // If the account's actor has moved to another node, the old and the new node may both send a push notification
-        // for the same message.
-        let may_be = self.moved.contains_key(account);
-        self.require(is_new || may_be, || {
-            format!("{account} gets two pushes for message {number}")
+    /// Records that an account wants to notify a device, and returns the number of that notification.
+    pub(crate) fn push_requested(
+        &mut self,
+        account: &BareJid,
+        device: u64,
+        messages: &[&Stanza],
+    ) -> usize {
+        let numbers: Vec<_> = messages.iter().filter_map(|it| number_of(it)).collect();
+        let request = self.pushes.requests.len();
+        self.log_event(|| {
+            format!("   {account} sends push {request} to device {device} for {numbers:?}")
         });
+        for message in messages
+            .iter()
+            .filter(|_| device == PHONE_DEVICE && self.has_followers())
+            .collect::<Vec<_>>()
+        {
+            self.phone_woken(account, message);
+        }
+        let name = |it: &&Stanza| {
+            Some((
+                (account.clone(), device, number_of(it)?),
+                in_room(&mucsub::content(it)),
+            ))
+        };
+        let named: Vec<_> = messages.iter().filter_map(name).collect();
+        self.pushes
+            .untaken
+            .extend(named.iter().map(|it| it.0.clone()));
+        self.pushes.requests.push(named);
+        request
     }
 
-    /// Records that an account's actor starts. Returns whether this is a restart, after which the server no longer
-    /// knows which push notifications it has sent.
+    /// Records that the service has taken a notification, and checks that it is no duplicate.
+    pub(crate) fn push_taken(&mut self, request: u64) {
+        let named = self.pushes.requests[usize::try_from(request).unwrap()].clone();
+        for key in named {
+            let ((account, device, number), room) = key.clone();
+            let covered = self
+                .pushes
+                .untaken
+                .extract_if(.., |it| it.0 == account && it.1 == device);
+            self.pushes.covered.extend(covered);
+            let Some(first) = self.pushes.taken.insert(key, Instant::now()) else {
+                continue;
+            };
+            // A notification is repeated if its answer was lost, or if its message comes again to an actor that has not seen it.
+            let began = self.pushes.began.get(&account).filter(|it| **it >= first);
+            let is_resent = |(room, _): &(BareJid, _)| {
+                self.faults
+                    .excuse(Breach::PushRepeated, &[room.as_str()], Some(first))
+                    || self
+                        .faults
+                        .excuse_by_crash_of(Breach::PushRepeated, room, Some(first))
+            };
+            let is_allowed = self.pushes.is_new_again(&account, number, first)
+                || began.is_some() && room.as_ref().is_some_and(is_resent)
+                || self
+                    .faults
+                    .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
+                || self
+                    .faults
+                    .excuse_by_crash_of(Breach::PushRepeated, &account, Some(first))
+                || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
+                    && self.faults.count(Excuse::Move(Breach::PushRepeated));
+            self.require(is_allowed, || {
+                format!("device {device} of {account} gets two pushes for message {number}")
+            });
+        }
+    }
+
+    /// Records that the user is active on a client, which ends the notifications that have yet to be repeated.
+    pub(super) fn cancel_pushes(&mut self, account: &BareJid, confirmed: &[StoredMessageId]) {
+        let newest = confirmed
+            .iter()
+            .filter(|it| it.room_position().is_none())
+            .max();
+        let requested = self.pushes.requests.iter().flatten().map(|it| &it.0);
+        let is_passed = |it: &&DeviceMessage| {
+            it.0 == *account
+                && self
+                    .ids
+                    .get(&(it.0.clone(), it.2))
+                    .is_some_and(|it| Some(it) <= newest)
+        };
+        self.pushes
+            .covered
+            .extend(requested.filter(is_passed).cloned());
+    }
+
+    /// Records that an account's actor starts. Returns whether it has run before.
     pub(crate) fn home_begins(&mut self, account: &BareJid) -> bool {
+        self.pushes.began.insert(account.clone(), Instant::now());
         let is_again = !self.begun.insert(account.clone());
-        if is_again {
-            self.forget_pushes(|gone| gone == account);
-            if self.is_clustered {
-                self.moved.insert(account.clone(), Instant::now());
-                self.excuse_copies_of(account);
-            }
+        if is_again && self.is_clustered {
+            self.moved.insert(account.clone(), Instant::now());
+            self.excuse_copies_of(account);
         }
         is_again
-    }
-
-    /// Forgets which push notifications were sent to the accounts that `is_gone` selects. Their actors have stopped, so
-    /// the server has lost that record too.
-    pub(super) fn forget_pushes(&mut self, is_gone: impl Fn(&BareJid) -> bool) {
-        self.pushed.retain(|(account, _)| !is_gone(account));
-        let rows = self.numbers.iter();
-        let left = rows.filter(|(row, _)| is_gone(&row.0) && !self.confirmed.contains(row));
-        let left = left.map(|((account, _), number)| (account.clone(), *number));
-        self.perhaps_pushed.extend(left);
     }
 
     /// Records the undelivered messages of a session that has ended. They need no push notification if another client
@@ -55,27 +190,23 @@ impl Checker {
 
     /// Checks, when the server is idle, that every message stored for later delivery has triggered a push notification.
     pub(crate) fn check_pushes(&mut self, disk: &Disk) {
-        for (account, row, info) in disk.rows() {
-            if !info.is_owed {
-                continue;
-            }
-            // A node that has since crashed may have skipped the push notification, because a client was connected at
-            // the time.
-            let has_moved = self.moved.contains_key(&account);
-            let (message, row) = ((account.clone(), info.number), (account, row));
-            // A message that a client has confirmed needs no push notification. It is still owed in the log if the store
-            // failed to mark it, or while another session is behind.
+        for (account, row, info) in disk.rows().into_iter().filter(|it| it.2.is_owed) {
+            let (number, row) = (info.number, (account.clone(), row));
+            // A confirmed message is still owed if the store failed to mark it, or while another session is behind.
+            // The sender of a refused message has got an error.
             let is_pushed = self.read.contains(&row)
-                || self.pushed.contains(&message)
-                || self.perhaps_pushed.contains(&message)
-                || self.late.contains(&message)
+                || self
+                    .pushes
+                    .covers(&account, WakeableDevice::ANY.key, number)
                 || self.attended.contains(&row)
-                || has_moved && self.member_crash_excuses(Breach::PushMissing, info.number);
+                || self.messages.get(&number).is_some_and(|it| it.is_refused)
+                || self.faults.excuse_by_crash_of(
+                    Breach::PushMissing,
+                    &account,
+                    self.faults.sent.get(&number).copied(),
+                );
             self.require(is_pushed, || {
-                format!(
-                    "message {} is owed to {}, and no push was sent",
-                    info.number, row.0
-                )
+                format!("message {number} is owed to {account}, and no push was sent")
             });
         }
     }

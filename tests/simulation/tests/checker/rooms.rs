@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::{Breach, Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
 use crate::inspect;
+use crate::node::followed_rooms;
 
 const USER: &str = "http://jabber.org/protocol/muc#user";
 
@@ -71,10 +72,10 @@ impl Checker {
 
     /// Checks a stanza that a client reads from a room.
     pub(crate) fn reads_from_room(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
-        if self.has_followers() {
+        let room = stanza.from.as_ref()?.bare();
+        if followed_rooms().contains(&room) {
             return self.follower_reads(stream, stanza);
         }
-        let room = stanza.from.as_ref()?.bare();
         if let StanzaType::Presence(kind) = stanza.kind {
             let x = stanza.child("x", USER).unwrap()?;
             let mut codes = x.children().filter_map(|it| it.attribute("code"));

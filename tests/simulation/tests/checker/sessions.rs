@@ -210,10 +210,6 @@ impl Checker {
     /// Records that a session has arrived on a node. Returns whether it has enabled carbons.
     pub(crate) fn moves(&mut self, stream: StreamId, node: usize) -> bool {
         self.log_event(|| format!("   {stream:?} has come to node {node}"));
-        if let Some(account) = self.sessions.get(&stream).map(|it| it.jid.bare()) {
-            // After the session's move, messages that were in flight may trigger a second push notification.
-            self.forget_pushes(|gone| *gone == account);
-        }
         let session = self.sessions.get_mut(&stream);
         if session.is_some_and(|it| std::mem::take(&mut it.is_saved)) {
             self.is_restored(stream);

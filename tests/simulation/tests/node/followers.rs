@@ -7,7 +7,7 @@ use rookery_storage::message_log::{ArchiveRange, NewMessageRow};
 use rookery_storage::{AccountRecordUpdate, AccountRecordWrite, StoreError};
 
 use super::store_fault::{StoreFault, pause};
-use super::{NodeProcess, ROOMS};
+use super::{NodeProcess, followed_rooms};
 use crate::context::RunContext;
 use crate::mutant::Mutant;
 
@@ -18,9 +18,9 @@ fn kind_of(write: &AccountRecordWrite) -> &'static str {
 }
 
 /// Replaces the random half of rooms' message ids, which decides how simultaneous messages of two rooms are merged.
-pub(super) fn fix_salts(context: &RunContext, rows: &mut [NewMessageRow]) {
+pub(super) fn fix_salts(rows: &mut [NewMessageRow]) {
     for row in rows {
-        if context.setup.has_followers && row.account.domain() == ROOMS {
+        if followed_rooms().contains(&row.account) {
             row.id = StoredMessageId::from_halves(row.id.order(), room_key(&row.account));
         }
     }

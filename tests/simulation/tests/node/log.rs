@@ -280,7 +280,7 @@ impl MessageLog for FaultyLog {
     }
 
     async fn append(&self, mut messages: Vec<NewMessageRow>) -> StoreReturn<Vec<AppendOutcome>> {
-        followers::fix_salts(&self.context, &mut messages);
+        followers::fix_salts(&mut messages);
         self.add(messages).await
     }
 

@@ -59,7 +59,6 @@ use crate::cluster::{CONFLICT_POLICY, Cluster, ClusterHandle};
 use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::mutant::Mutant;
-use crate::push::PushObserver;
 
 pub(crate) const HOST: &str = "sim.example";
 pub(crate) const ROOMS: &str = "rooms.sim.example";
@@ -72,6 +71,11 @@ pub(crate) const REMOTE_USER: &str = "tybalt@far.example/one";
 /// The rooms that clients join.
 pub(crate) fn rooms() -> [BareJid; 3] {
     ["hall", "crypt", "garden"].map(|name| BareJid::parse(&format!("{name}@{ROOMS}")).unwrap())
+}
+
+/// The rooms of subscribers and phones.
+pub(crate) fn followed_rooms() -> [BareJid; 3] {
+    ["chapel", "orchard", "tomb"].map(|name| BareJid::parse(&format!("{name}@{ROOMS}")).unwrap())
 }
 
 /// How long a session waits for its client to resume it.
@@ -174,7 +178,7 @@ impl Node {
             hosts: ReloadableSettings::new(hosts()),
             services: services.all.clone(),
             nodes: running.nodes.clone(),
-            features: features(context, &process, &clock),
+            features: features(context, &services, &clock),
             store: Arc::clone(&running.store),
             log: Arc::clone(&running.log),
             scope: account_tasks.clone(),
@@ -298,11 +302,11 @@ impl Node {
 
 fn features(
     context: &Arc<RunContext>,
-    process: &Arc<NodeProcess>,
+    services: &NodeServices,
     clock: &Clock,
 ) -> rookery_extension::InstalledFeatures {
     let mut features = FeatureRegistry::new();
-    features.install(Box::new(PushObserver::new(context, process)));
+    features.install(Box::new(services.push.clone()));
     if context.setup.has_last_activity {
         features.install(Box::new(LastActivityFeature::new(clock.clone())));
     }

@@ -17,6 +17,7 @@ use rookery_telemetry::MetricRegistry;
 use super::external::SimulatedExternalConnection;
 use super::{HOST, NodeProcess, PUBSUB, ROOMS};
 use crate::context::RunContext;
+use crate::push::SimulatedPush;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeServices {
@@ -24,6 +25,7 @@ pub(crate) struct NodeServices {
     pubsub: PubsubService,
     pub(super) remote: Arc<SimulatedExternalConnection>,
     pub(super) component: Arc<SimulatedExternalConnection>,
+    pub(super) push: SimulatedPush,
     pub(super) all: DomainServices,
 }
 
@@ -65,7 +67,9 @@ impl NodeServices {
         });
         let [remote, component] =
             [false, true].map(|it| SimulatedExternalConnection::new(context, process, it));
-        let own: [Arc<dyn DomainService>; 3] = [
+        let push = SimulatedPush::new(context, process);
+        let own: [Arc<dyn DomainService>; 4] = [
+            Arc::new(push.clone()),
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
             component.clone(),
@@ -77,12 +81,14 @@ impl NodeServices {
             pubsub,
             remote,
             component,
+            push,
             all,
         }
     }
 
     pub(super) fn open(&self, router: &AccountRouter, running: ServiceDependencies) {
         let inlet: Arc<dyn ServiceStanzaSink> = Arc::new(router.clone());
+        self.push.inlet.get_or_init(|| Arc::clone(&inlet));
         for socket in [&self.remote, &self.component] {
             socket.inlet.get_or_init(|| Arc::clone(&inlet));
             if let Some(nodes) = &running.nodes {

@@ -7,6 +7,7 @@ mod ending;
 mod followers;
 mod interrupted;
 mod lag;
+mod push;
 mod resending;
 mod shutdown;
 mod stalls;

@@ -13,7 +13,7 @@ use super::{ACCOUNTS, Simulator, account};
 use crate::checker::{Follower, MembershipChange, PHONE};
 use crate::client::AckPolicy;
 use crate::hazard::Hazard;
-use crate::node::{REMOTE_USER, RESUME_TIMEOUT, rooms};
+use crate::node::{REMOTE_USER, RESUME_TIMEOUT, followed_rooms};
 use crate::stanzas;
 
 const ADMIN: &str = "http://jabber.org/protocol/muc#admin";
@@ -30,7 +30,7 @@ enum Sender {
 }
 
 impl Simulator {
-    pub(crate) async fn generate_followers(&mut self) {
+    pub(super) async fn generate_followers(&mut self) {
         self.create_followed_rooms().await;
         self.create_clients();
         self.reconnect();
@@ -60,7 +60,7 @@ impl Simulator {
             "http://jabber.org/protocol/muc#roomconfig",
         )
         .with_field(FormField::new("allow_subscription").with_value("1"));
-        for (index, room) in rooms().iter().enumerate() {
+        for (index, room) in followed_rooms().iter().enumerate() {
             let service = &node.services.rooms;
             service
                 .create(room, Some(&owner.bare()), None, Some(&form))
@@ -77,7 +77,7 @@ impl Simulator {
     }
 
     fn follower_acts(&mut self) {
-        let room = rooms()[self.random.below(rooms().len())].clone();
+        let room = followed_rooms()[self.random.below(followed_rooms().len())].clone();
         let account = account(self.random.pick(&ACCOUNTS));
         let client = Sender::Client(self.random.below(self.clients.len()));
         let nodes = self.open_nodes();
@@ -105,7 +105,7 @@ impl Simulator {
     /// Lets a random client subscribe to a room or join it, or sometimes do the opposite.
     fn change_membership(&mut self, may_leave: bool) {
         let at = self.random.below(self.clients.len());
-        let room = rooms()[self.random.below(rooms().len())].clone();
+        let room = followed_rooms()[self.random.below(followed_rooms().len())].clone();
         let (client, leaves) = (&self.clients[at], may_leave && self.random.happens(350));
         let follower = Follower {
             room,
@@ -219,7 +219,7 @@ impl Simulator {
         }
         self.settle(RESUME_TIMEOUT + Duration::from_secs(5)).await;
         self.check_followers();
-        for room in rooms() {
+        for room in followed_rooms() {
             self.post(Sender::Owner(0), &room);
         }
         self.settle(Duration::from_secs(5)).await;
@@ -260,7 +260,7 @@ impl Simulator {
 impl Simulator {
     fn follower(&self, client: usize) -> Follower {
         Follower {
-            room: rooms()[1].clone(),
+            room: followed_rooms()[1].clone(),
             account: self.clients[client].account.clone(),
         }
     }
@@ -284,7 +284,7 @@ impl Simulator {
     }
 
     pub(crate) fn owner_posts(&mut self, node: usize) {
-        self.post(Sender::Owner(node), &rooms()[1]);
+        self.post(Sender::Owner(node), &followed_rooms()[1]);
     }
 
     /// Keeps the clients of this client's account from reconnecting until the round ends.

@@ -131,6 +131,9 @@ impl Simulator {
 
     /// Executes random steps, stopping early if a guarantee is violated.
     pub(crate) async fn generate(&mut self) {
+        if self.context.setup.has_followers {
+            return self.generate_followers().await;
+        }
         self.create_clients();
         for _ in 0..STEPS_PER_RUN {
             if !self.has_violation() {
@@ -144,6 +147,10 @@ impl Simulator {
     }
 
     async fn step(&mut self) {
+        if self.random.happens(8) {
+            let millis = self.random.below(10_000) as u64;
+            self.take_push_service_away(Duration::from_millis(millis));
+        }
         if self.random.happens(500) {
             let client = self.random.below(self.clients.len());
             self.client_acts(client);

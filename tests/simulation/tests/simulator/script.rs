@@ -196,6 +196,10 @@ impl Simulator {
         self.context.begin_outage(time);
     }
 
+    pub(crate) fn take_push_service_away(&self, time: Duration) {
+        *self.context.push_away_until.lock() = Some(Instant::now() + time);
+    }
+
     pub(crate) fn set_store_failing(&self, is_failing: bool) {
         self.context.set_failing(is_failing);
     }

@@ -271,6 +271,7 @@ fn deliveries() -> Deliveries {
 
 fn delivery() -> Delivery {
     Delivery {
+        occupant: None,
         copied: None,
         repeated: false,
         digest: None,

@@ -26,7 +26,8 @@ use super::effect::{
     StoreOperationWithEffects,
 };
 use super::events::MessageArrival;
-use super::notifications::is_call;
+use super::profile::add_delay_stamp;
+use super::push::is_call;
 use super::sender::StanzaSender;
 use super::session::AccountSession;
 use super::store_requests::{ActionAfterLogAppend, PendingMessageAppend};
@@ -297,8 +298,7 @@ impl Account {
             return deliver_unstored(self, stanza, step);
         };
         if is_left && has_room {
-            self.owed.count_offline();
-            self.owed.usage.add(stanza.size());
+            self.owed.add(stanza.size());
         }
         let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
         step.append_row(PendingMessageAppend {
@@ -317,7 +317,7 @@ impl Account {
     /// Whether the account's offline storage has room for this message.
     fn has_room_for(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let limit = cx.env.config.get().offline_limit();
-        self.owed.usage.has_room(message.size(), limit)
+        self.owed.has_room(message.size(), limit)
     }
 
     /// Whether a message that is not archived must still be stored before it is delivered to the
@@ -355,9 +355,8 @@ impl Account {
         append: &PendingMessageAppend,
         row: StoredMessageId,
     ) -> bool {
-        let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
-        let was_here = row > self.owed.last_at_open && row <= self.owed.last_delivered;
+        let was_here = self.owed.was_delivered_here(row);
         matches!(append.next_action, ActionAfterLogAppend::DeliverTo(_))
             && is_from_others
             && was_here
@@ -390,6 +389,7 @@ impl Account {
         let may_be_offline = append.treatment.stored_until_delivered && cx.env.hooks.wants_events();
         let reported = may_be_offline.then(|| append.stanza.clone());
         self.deliver_or_forward(append, row, is_repeat, cx, step);
+        self.notify_devices(None, cx, step);
         if let Some(stanza) = reported {
             self.report_if_offline(&stanza, row, cx, step);
         }
@@ -411,7 +411,8 @@ impl Account {
             next_action: plan,
             ..
         } = append;
-        self.owed.last = self.owed.last.max(Some(row));
+        self.owed
+            .appended(row, matches!(plan, ActionAfterLogAppend::DeliverTo(_)));
         let recovery = if is_repeat {
             UndeliveredStanzaRecovery::RepeatedCopy(row)
         } else {
@@ -420,7 +421,7 @@ impl Account {
         let own = |account: &Self| {
             let mut own = account.with_stanza_id(stanza.clone(), row, &purpose, cx);
             if is_repeat {
-                account.add_delay_stamp(&mut own, row.time()); // XEP-0203
+                add_delay_stamp(&account.jid, &mut own, row.time()); // XEP-0203
             }
             own
         };
@@ -438,21 +439,22 @@ impl Account {
             }
             ActionAfterLogAppend::DeliverTo(mut gets_it) => {
                 let own = own(self);
-                self.owed.last_delivered = self.owed.last_delivered.max(Some(row));
+
                 let outcome = if !purpose.is_owed() {
                     self.deliver_archived(&gets_it, &own, step)
                 } else if is_repeat {
-                    gets_it = self.deliver_from_log(row, step);
+                    gets_it = self.offline().deliver_from_log(row, step);
                     RoutingOutcome::Offline
                 } else {
-                    self.deliver_owed_row(&gets_it, &own, row, cx, step)
+                    let window = cx.env.config.get().window();
+                    self.offline().deliver(&gets_it, (&own, row), window, step)
                 };
                 step.next_effects().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
                     // The sessions chosen as recipients ended while the message was being stored,
                     // so it is now an offline message. Add the session that will get it to the
                     // recipients, so that this session does not get a carbon as well.
-                    gets_it.extend(self.next_offline_recipient());
+                    gets_it.extend(self.offline().next_offline_recipient());
                 }
                 let (message, out) = (&own, step.next_effects());
                 let source = MessageToCarbonCopy { message, recovery };
@@ -463,7 +465,7 @@ impl Account {
                 if may_call
                     && (outcome == RoutingOutcome::Offline || self.may_need_push(&stanza, cx))
                 {
-                    self.report_pending(&[(stanza, Some(row))], cx, step);
+                    self.note_message(&stanza, Some(row), cx);
                 }
             }
         }

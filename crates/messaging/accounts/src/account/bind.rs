@@ -7,6 +7,7 @@ use rookery_delivery::{
 use rookery_stanza::{ClientId, Condition, Jid, StanzaError, StanzaErrorType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::push::Device;
 use super::{Account, AccountExistence, AccountInputContext, ResourceBindRequest};
 use crate::config::BindConflictPolicy;
 
@@ -124,7 +125,7 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        self.end_directed(cx, step);
+        self.with_contacts(cx, step, |it, step| it.end_directed(cx, step));
         if self.sessions.is_empty() {
             step.next_effects().push(AccountEffect::Online(true));
         }
@@ -135,7 +136,7 @@ impl Account {
             bound.credential_version = terms
                 .connected_at
                 .map(|_| self.access.version(terms.client));
-            bound.after = self.owed.last;
+            bound.inbox = self.owed.new_inbox();
             if terms.carbons {
                 bound.features().follow(ns::CARBONS);
             }
@@ -199,13 +200,10 @@ impl Account {
         reason: SessionCloseReason,
         out: &mut AccountEffects,
     ) {
-        if let Some(session) = self.sessions.get_mut(old)
-            && !session.is_held()
-        {
-            session.hold();
-            out.push(AccountEffect::Expire(old));
+        match self.sessions.get_mut(old) {
+            Some(session) => session.close(reason, out),
+            None => out.push(AccountEffect::Close(old, reason)),
         }
-        out.push(AccountEffect::Close(old, reason));
     }
 
     /// Stops delivering to a session that has ended but whose unbind is still queued. This keeps it from being chosen
@@ -232,20 +230,20 @@ impl Account {
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_undelivered());
-            self.settle_room_positions(session, &returned);
-            let deferred = std::mem::take(&mut session.deferred_pushes);
-            self.send_deferred_pushes(deferred, &returned, cx, step);
-            self.wake_for_returned(session, &returned, cx, step);
-            self.wake_to_rejoin(session, cx, step);
-            self.gone_offline(session, cx, step);
+        }
+        self.note_returned(ended.as_ref(), &returned, cx);
+        if let Some(session) = &mut ended {
+            self.note_expiry(session, cx, step);
+            self.with_contacts(cx, step, |it, step| it.gone_offline(session, cx, step));
             if self.sessions.is_empty() {
                 step.next_effects().push(AccountEffect::Online(false));
             }
-            self.release_rows(session, step);
+            self.offline().release_rows(session, step);
             self.bind_next_pending(&key.jid, cx, step);
         }
         self.reroute_all(returned, ended.as_ref(), cx, step);
-        self.notify_of_expected(cx, step);
+        self.notify_devices(ended.as_ref(), cx, step);
+        self.push.forget_device(Device::key_of(key.id));
         self.store_room_positions(step);
     }
 
@@ -282,9 +280,7 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
-            for delivery in &batch {
-                self.wake_for_bounced(&delivery.stanza, cx, step);
-            }
+            self.note_returned(None, &batch, cx);
             return self.reroute_all(batch, None, cx, step);
         };
         if !session.is_held() {

@@ -41,7 +41,7 @@ impl Account {
     pub fn drop_redundant_carbons(&self, step: &mut AccountInputOutcome) {
         let has = |session, row| {
             let session = self.sessions.get(session);
-            session.is_some_and(|it| it.unconfirmed.contains(row))
+            session.is_some_and(|it| it.was_sent(row))
         };
         step.effects.0.retain(|effect| match effect {
             AccountEffect::Deliver(session, delivery) => {

@@ -7,17 +7,23 @@
 
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Stanza, StoredMessageId, ns};
+use rookery_stanza::{Stanza, ns};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
 use super::session::AccountSession;
-use super::session_state::ClientActivityState;
 use super::{Account, AccountInputContext};
 
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
-// === impl ClientActivityState ===
+/// The evidence that the user is actively using a client.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClientActivityState {
+    /// The client has sent `<inactive/>` (XEP-0352) at least once, so it is trusted to report whether it is in use.
+    pub(super) reports_state: bool,
+    /// Until when the user counts as active on the client, in unix milliseconds.
+    pub(super) until: u64,
+}
 
 impl ClientActivityState {
     /// Records user activity.
@@ -47,11 +53,6 @@ impl AccountSession {
         self.has_moved && !self.is_resuming
     }
 
-    /// Whether the client has a connection, as far as the account knows.
-    pub(super) fn seems_connected(&self) -> bool {
-        !(self.is_detached() || self.is_held() || self.suspended || self.is_absent_after_move())
-    }
-
     /// Whether the session's presence is `away` or `xa` (RFC 6121 §4.7.2.1).
     pub(super) fn is_away(&self) -> bool {
         let presence = self.presence.as_ref().map(|presence| &presence.stanza);
@@ -78,25 +79,6 @@ impl Account {
         }
     }
 
-    /// Marks messages that a client has acknowledged as seen, if the user is actively using that client. Seen messages
-    /// cause no push notification.
-    pub(super) fn mark_seen(
-        &mut self,
-        id: SessionId,
-        rows: &[StoredMessageId],
-        cx: &AccountInputContext<'_>,
-    ) {
-        if self.owed.unseen.is_empty() {
-            return;
-        }
-        let reader = self.sessions.get(id);
-        if reader.is_some_and(|session| session.is_attended(cx)) {
-            for row in rows {
-                self.owed.unseen.remove(row);
-            }
-        }
-    }
-
     /// Updates a session after its client has resumed it, or has become active or inactive (XEP-0352).
     pub(super) fn connected(
         &mut self,
@@ -115,12 +97,11 @@ impl Account {
         let has_resumed = session.detached || session.suspended;
         (session.detached, session.client_state) = (false, state);
         session.detached_at = None;
-        session.pushed_since_move = Box::default();
         (session.suspended, session.has_moved, session.is_resuming) = (false, false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
         if has_resumed {
-            self.start_rooms_timer(step);
+            self.rooms.start_timer(step);
         }
     }
 

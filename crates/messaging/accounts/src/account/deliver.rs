@@ -1,15 +1,18 @@
 //! Delivers messages to sessions, either immediately or once they are durable in the message log.
 
 use rookery_archive::{MessageClassification, MessageContentKind, PushUrgency};
-use rookery_delivery::{BatchRejectReason, SessionDelivery, SessionId, UndeliveredStanzaRecovery};
+use rookery_delivery::{SessionDelivery, SessionId, UndeliveredStanzaRecovery};
+use rookery_extension::AccountView;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
-use rookery_storage::message_log::MessageStoragePurpose;
+use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
+use rookery_storage::message_log::{MessageRow, MessageStoragePurpose};
 
 use super::carbons::MessageToCarbonCopy;
 use super::effect::{AccountEffects, AccountInputOutcome};
+use super::offline::Undeliverable;
+use super::profile::{add_delay_stamp, still_passes_filters};
 use super::session::AccountSession;
-use super::{Account, AccountInputContext};
+use super::{Account, AccountInputContext, durable};
 use crate::labels::RoutingOutcome;
 
 impl Account {
@@ -23,10 +26,12 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let (stanza, recovery) = (message.stanza, message.recovery);
-        self.note_room_message(to, &stanza);
-        if self.is_any_behind() {
+        let position = self.rooms.add_as_occupant(to, &stanza);
+        let recovery = position.map_or(recovery, UndeliveredStanzaRecovery::Occupant);
+        let mut offline = self.offline();
+        if offline.is_any_behind() {
             // Start the delivery of offline messages first, so that this one does not overtake them.
-            self.choose_offline_recipient();
+            offline.choose_offline_recipient();
         }
         self.send_received_carbons(
             MessageToCarbonCopy {
@@ -46,7 +51,9 @@ impl Account {
         let is_unseen = treatment.push != PushUrgency::No
             && stanza.kind != StanzaType::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);
-        let unseen = is_unseen.then(|| stanza.clone());
+        if is_unseen {
+            self.note_message(&stanza, None, cx);
+        }
         step.next_effects()
             .settled(stanza.kind, RoutingOutcome::Local);
         let mut deliver = |id: &SessionId, stanza| {
@@ -62,9 +69,6 @@ impl Account {
             deliver(id, stanza.clone());
         }
         deliver(last, stanza);
-        if let Some(unseen) = unseen {
-            self.report_pending(&[(unseen, None)], cx, step);
-        }
     }
 
     /// Whether all recipient sessions are connected, but the user is using none of their clients.
@@ -102,72 +106,10 @@ impl Account {
         purpose: &MessageStoragePurpose,
         cx: &AccountInputContext<'_>,
     ) -> Stanza {
-        if self.shows_stanza_id(purpose, cx) {
+        if shows_stanza_id(&self.jid, purpose, cx) {
             StanzaId::add(&mut message, row, &self.jid);
         }
         message
-    }
-
-    /// Whether a stored message gets a `<stanza-id/>`. If the account has an archive, only messages in it do.
-    pub(super) fn shows_stanza_id(
-        &self,
-        purpose: &MessageStoragePurpose,
-        cx: &AccountInputContext<'_>,
-    ) -> bool {
-        purpose.is_archived() || self.host(cx).is_none_or(|host| !host.archive)
-    }
-
-    /// Delivers a stored message, which a client must acknowledge, to those sessions in `to` that still exist. A
-    /// session that has older stored messages to receive gets it after them.
-    pub(super) fn deliver_owed_row(
-        &mut self,
-        to: &[SessionId],
-        stanza: &Stanza,
-        row: StoredMessageId,
-        cx: &AccountInputContext<'_>,
-        step: &mut AccountInputOutcome,
-    ) -> RoutingOutcome {
-        let (mut outcome, mut is_to_come) = (RoutingOutcome::Offline, false);
-        let window = cx.env.config.get().window();
-        for id in to {
-            let Some(session) = self.sessions.get_mut(*id) else {
-                continue;
-            };
-            match session.queue_if_behind((row, stanza.size()), window) {
-                Some(true) => is_to_come = true,
-                Some(false) if session.deliver_row(stanza.clone(), row, &self.owed, step) => {
-                    outcome = RoutingOutcome::Local;
-                }
-                Some(false) => {}
-                None => self.refused(*id, BatchRejectReason::Busy, Vec::new(), cx, step),
-            }
-        }
-        if outcome == RoutingOutcome::Offline && !is_to_come {
-            if !to.is_empty() {
-                self.owed.count_offline();
-            }
-            self.make_offline(row);
-            self.read_next_page(step);
-        }
-        outcome
-    }
-
-    /// Handles a message that was resent after a crash and is already in the message log: delivers the stored copy,
-    /// unless a client has confirmed receipt since.
-    ///
-    /// Returns the sessions that have the message or may get it.
-    pub(super) fn deliver_from_log(
-        &mut self,
-        row: StoredMessageId,
-        step: &mut AccountInputOutcome,
-    ) -> Vec<SessionId> {
-        self.release_undelivered(row);
-        self.read_next_page(step);
-        let sessions = self
-            .sessions
-            .iter()
-            .filter(|it| it.has(row) || it.is_behind());
-        sessions.map(|session| session.key.id).collect()
     }
 
     /// Delivers an archived message that needs no confirmation to those sessions in `to` that still exist.
@@ -186,6 +128,35 @@ impl Account {
         }
         outcome
     }
+}
+
+/// Whether a stored message gets a `<stanza-id/>`. If the account has an archive, only messages in it do.
+fn shows_stanza_id(
+    account: &BareJid,
+    purpose: &MessageStoragePurpose,
+    cx: &AccountInputContext<'_>,
+) -> bool {
+    purpose.is_archived() || (cx.env.hosts.get(account.domain())).is_none_or(|host| !host.archive)
+}
+
+/// Parses a message from the message log, and gives it a delay stamp (XEP-0203).
+pub(super) fn stored_message(
+    row: &MessageRow,
+    account: AccountView<'_>,
+    cx: &AccountInputContext<'_>,
+) -> Result<Stanza, Undeliverable> {
+    let mut stanza = durable::read(row.payload.clone()).map_err(|error| {
+        tracing::error!(account = %account.jid, row = %row.id, %error, "a stored message cannot be parsed; it is dropped and will not be delivered");
+        Undeliverable::Unreadable
+    })?;
+    if !still_passes_filters(&stanza, account, cx) {
+        return Err(Undeliverable::Blocked);
+    }
+    if shows_stanza_id(account.jid, &row.purpose, cx) {
+        row.add_stanza_id(&mut stanza, account.jid);
+    }
+    add_delay_stamp(account.jid, &mut stanza, row.received);
+    Ok(stanza)
 }
 
 /// Addresses a PEP notification to the session's full JID (XEP-0163 §4.3.1, rule 4), and removes the server's marker.

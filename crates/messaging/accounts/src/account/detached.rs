@@ -3,21 +3,20 @@
 //! A detached session stays bound and keeps receiving stanzas. But its messages count as pending, like offline
 //! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
-use rookery_archive::{MessageClassification, SenderOrRecipient};
 use rookery_delivery::{HookEvent, SessionDelivery, SessionId};
-use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
+use rookery_stanza::Jid;
 
 use super::effect::{AccountEffect, AccountInputOutcome};
+use super::push::Notice;
 use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 
 impl Account {
-    /// Marks a session as disconnected but resumable (XEP-0198 §5), and requests push notifications for its queued
-    /// messages.
+    /// Marks a session as disconnected but resumable (XEP-0198 §5). Its client has not confirmed the `waiting` messages.
     pub(super) fn detached(
         &mut self,
         id: SessionId,
-        mut waiting: Vec<SessionDelivery>,
+        waiting: &[SessionDelivery],
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
@@ -25,40 +24,21 @@ impl Account {
             // The session has already ended. Its unconfirmed messages became offline messages, so do nothing.
             return;
         };
-        self.owed.allow_renotify(session);
+
         let was_connected = !session.detached;
         (session.detached, session.suspended, session.has_moved) = (true, false, false);
         session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
-
-        let deferred = std::mem::take(&mut session.deferred_pushes);
-        self.send_deferred_pushes(deferred, &waiting, cx, step);
-        self.remove_pushed_since_move(id, &mut waiting);
-        self.take_room_messages(&mut waiting, was_connected, cx, step);
-        let messages = waiting.into_iter().filter_map(|delivery| {
-            let row = delivery.recovery.row();
-            // The message needs no push notification if another client has received or confirmed it meanwhile.
-            let waits = match row {
-                Some(row) => self.sessions.have_row(row) || self.owed.unseen.contains(&row),
-                None if delivery.stanza.kind == StanzaType::Message(MessageType::Groupchat) => {
-                    self.is_unseen_in_room(&delivery.stanza, cx)
-                }
-                None => self.reached_no_attended_client(id, &delivery.stanza, cx),
-            };
-            waits.then_some((delivery.stanza, row))
-        });
-        let messages: Vec<_> = messages.collect();
-        self.report_pending(&messages, cx, step);
-        self.notify_of_expected(cx, step);
+        self.note_waiting(id, waiting, cx);
         if was_connected {
             self.store_room_positions(step);
         }
     }
 
-    /// Lets features send a push notification when a disconnected session expires while it is in rooms on other
+    /// Arranges a push notification when a disconnected session expires while it is in rooms on other
     /// servers. The client must wake up and rejoin, because until then those send it nothing.
-    pub(super) fn wake_to_rejoin(
+    pub(super) fn note_expiry(
         &mut self,
         ended: &AccountSession,
         cx: &AccountInputContext<'_>,
@@ -78,41 +58,12 @@ impl Account {
             if !ended.directed_recipients.iter().any(is_remote_room) {
                 return;
             }
+            self.add_notice(Some(Notice::of_expiry(&ended.key.jid)), cx);
             let orders = cx
                 .env
                 .features
                 .on_session_expired(&ended.key.jid, self.view(cx));
             self.run_orders(orders, None, cx, step);
         }
-    }
-
-    /// Whether a room message is from another occupant, and the user is not actively using any client in that room.
-    pub(super) fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
-        let Some(from) = &message.from else {
-            return false;
-        };
-        !self.sessions.iter().any(|session| {
-            let is_own = session.directed_recipients.contains(from);
-            let is_reading = session.is_attended(cx) && !session.is_absent_after_move();
-            is_own || (is_reading && session.nickname_in(from).is_some())
-        })
-    }
-
-    /// Whether an unstored message would qualify for offline storage, and has reached no client that the user is
-    /// actively using.
-    fn reached_no_attended_client(
-        &self,
-        id: SessionId,
-        message: &Stanza,
-        cx: &AccountInputContext<'_>,
-    ) -> bool {
-        let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
-        let session = self.sessions.get(id).filter(|_| to_bare);
-        let mut others = session
-            .into_iter()
-            .flat_map(|it| self.sessions.covering(it));
-        let is_owed =
-            MessageClassification::of(message, SenderOrRecipient::Recipient).stored_until_delivered;
-        is_owed && !others.any(|session| session.is_attended(cx))
     }
 }

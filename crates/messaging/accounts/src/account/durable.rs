@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use rookery_archive::followers::UnreadPage;
 use rookery_extension::IqAnswerWithActions;
-use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
+use rookery_stanza::{BareJid, Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
 use rookery_storage::{AccountRecordUpdate, AccountRecordWrite};
 
+use super::background_writes::target;
 use super::effect::{
-    AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
+    AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
+    StoreOperationWithEffects,
 };
 use super::log_summary::MessageLogSummary;
 use super::store_requests::PendingMessageAppend;
@@ -40,24 +42,6 @@ pub(crate) enum StoreOperationResult {
 }
 
 impl Account {
-    /// Writes records that the server keeps about the account. They have their own bounds, so the quota does not apply.
-    pub(super) fn write_exempt_records(
-        &self,
-        writes: Vec<AccountRecordWrite>,
-        step: &mut AccountInputOutcome,
-    ) {
-        if !writes.is_empty() {
-            let update = AccountRecordUpdate {
-                account: self.jid.clone(),
-                writes,
-                limit: u64::MAX,
-            };
-            step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
-                Box::new(update),
-            )));
-        }
-    }
-
     /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
@@ -76,12 +60,14 @@ impl Account {
             (AccountStoreOperation::Read(_), StoreOperationResult::Page(page)) => {
                 self.deliver_page(page, cx, step);
             }
-            (AccountStoreOperation::Read(_), _) => self.page_failed(),
+            (AccountStoreOperation::Read(_), _) => self.offline().page_failed(),
             (AccountStoreOperation::AwaitConfirmations(id), _) => self.allow_move(id, step),
             (AccountStoreOperation::ReadRooms(_), StoreOperationResult::RoomPage(page)) => {
-                self.rooms_read(Some(&page), cx, step);
+                self.room_feeds().rooms_read(Some(&page), cx, step);
             }
-            (AccountStoreOperation::ReadRooms(_), _) => self.rooms_read(None, cx, step),
+            (AccountStoreOperation::ReadRooms(_), _) => {
+                self.room_feeds().rooms_read(None, cx, step);
+            }
             (
                 AccountStoreOperation::SummarizeLog(session),
                 StoreOperationResult::LogSummary(survey),
@@ -95,8 +81,8 @@ impl Account {
                 self.finish_append(*append, answer, cx, step);
             }
             (AccountStoreOperation::Roster(update), StoreOperationResult::Done) => {
-                self.push_to_components(&update, cx, step.next_effects());
-                self.roster.apply(*update);
+                self.contacts()
+                    .roster_stored(*update, cx, step.next_effects());
                 step.append(then);
             }
             (
@@ -105,16 +91,36 @@ impl Account {
             ) => {
                 self.finish_request(*asking.request, *outcome, cx, step);
             }
-            (
-                AccountStoreOperation::Data(update),
-                StoreOperationResult::Refused | StoreOperationResult::Failed,
-            ) => {
-                tracing::warn!(account = %update.account, "a background update of an account's stored data may be lost: the store refused or failed the write");
-                self.retry_room_records(step);
+            (AccountStoreOperation::Data(update), answer) => {
+                self.finish_update(*update, &answer, cx, step);
             }
             (_, StoreOperationResult::Refused) => step.append(refused),
             (_, StoreOperationResult::Done) => step.append(then),
             (_, _) => step.append(failed),
+        }
+    }
+
+    /// Applies the store's result for records that were written in the background.
+    fn finish_update(
+        &mut self,
+        update: AccountRecordUpdate,
+        answer: &StoreOperationResult,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if let StoreOperationResult::Failed = answer {
+            let kinds = self.records.failed(update, cx.now);
+            if !kinds.is_empty() {
+                tracing::warn!(account = %self.jid, ?kinds, "records of an account are lost: the store has failed their writes for too long");
+            }
+            return;
+        }
+        if let StoreOperationResult::Refused = answer {
+            let kinds: Vec<_> = update.writes.iter().map(|it| target(it).0).collect();
+            tracing::warn!(account = %self.jid, ?kinds, "records of an account are not stored: its quota is used up");
+        }
+        if self.records.finished(&update) {
+            step.next_effects().push(AccountEffect::Reload);
         }
     }
 
@@ -175,6 +181,20 @@ impl Account {
 }
 
 impl AccountInputOutcome {
+    /// Writes records that the server keeps about the account. They have their own bounds, so the quota does not apply.
+    pub(super) fn write_records(&mut self, account: &BareJid, writes: Vec<AccountRecordWrite>) {
+        if !writes.is_empty() {
+            let update = AccountRecordUpdate {
+                account: account.clone(),
+                writes,
+                limit: u64::MAX,
+            };
+            self.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
+                Box::new(update),
+            )));
+        }
+    }
+
     /// Adds actions that are performed once all store writes added so far have finished.
     pub fn append(&mut self, mut effects: AccountEffects) {
         self.next_effects().0.append(&mut effects.0);

@@ -82,6 +82,8 @@ pub enum AccountEffect {
     Reload,
     /// Start the timer after which the account stores its positions in rooms, and repeats a failed read of their logs.
     StartRoomsTimer,
+    /// Count push notifications that are given up, because their services have not taken them.
+    NotificationsAbandoned(usize),
     /// Start the timer after which a closing session is unbound by force.
     Expire(SessionId),
     /// Record that a session has become active, inactive or detached.
@@ -444,6 +446,7 @@ impl fmt::Debug for AccountEffect {
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Report(event) => write!(f, "Report({event:?})"),
             Self::Reload => f.write_str("Reload"),
+            Self::NotificationsAbandoned(count) => write!(f, "NotificationsAbandoned({count})"),
             Self::StartRoomsTimer => f.write_str("StartRoomsTimer"),
             Self::Expire(session) => f.debug_tuple("Expire").field(session).finish(),
             Self::State(session, state) => write!(f, "State({session:?}, {state:?})"),

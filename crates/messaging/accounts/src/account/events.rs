@@ -7,7 +7,6 @@ use rookery_delivery::{HookEvent, ReportedMessage, SessionDelivery, UndeliveredS
 use rookery_stanza::{MessageType, Stanza, StanzaDedupId, StanzaType, StoredMessageId};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
-use super::notifications::{is_call, is_quiet};
 use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 
@@ -76,40 +75,6 @@ impl AccountInputOutcome {
 }
 
 impl Account {
-    /// Reports the messages that were offered for push notifications. `is_pushed` means that one was sent.
-    ///
-    /// The provider may know devices that have not registered for push. So a message is also reported without a
-    /// notification, unless no session is detached and a client in the foreground gets it.
-    pub(super) fn report_for_push(
-        &mut self,
-        messages: &[(&Stanza, Option<StoredMessageId>)],
-        is_pushed: bool,
-        step: &mut AccountInputOutcome,
-    ) {
-        let connected = || {
-            self.sessions
-                .iter()
-                .filter(|it| !it.is_detached() && it.presence.is_some())
-        };
-        let count = connected().count();
-        let is_due = is_pushed
-            || self.sessions.iter().any(AccountSession::is_detached)
-            || !connected().any(|it| it.takes_messages() && it.is_active() && !it.is_away());
-        for &(stanza, row) in messages {
-            if is_quiet(stanza) || !(is_due || is_call(stanza)) {
-                continue;
-            }
-            let message = ReportedMessage {
-                stanza: stanza.clone(),
-                row,
-                ingress: None,
-            };
-            step.report(HookEvent::PendingMessage(message, count));
-            // A connected device has not been notified, and must be if it loses its connection.
-            self.owed.record_notified(row.filter(|_| count == 0));
-        }
-    }
-
     /// Reports a stored message as an offline message, unless a session has it or will get it.
     pub(super) fn report_if_offline(
         &self,

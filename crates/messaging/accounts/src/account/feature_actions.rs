@@ -1,12 +1,8 @@
 //! Executes the actions that features request for an account, such as sending a stanza or ending a session.
 
-use std::collections::BTreeSet;
-
-use rookery_extension::{
-    AccountView, FeatureAction, FilterVerdict, IqAnswerWithActions, IqToClient,
-};
+use rookery_extension::{FeatureAction, FilterVerdict, IqAnswerWithActions, IqToClient};
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
-use rookery_storage::WriteFencingToken;
+
 use rookery_xml::Element;
 
 use super::effect::{
@@ -17,20 +13,6 @@ use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 
 impl Account {
-    /// The account, as features see it.
-    pub(super) fn view(&self, cx: &AccountInputContext<'_>) -> AccountView<'_> {
-        AccountView {
-            jid: &self.jid,
-            fence: WriteFencingToken::at(self.epoch()),
-            access: &self.access,
-            feature_state: &self.feature_state,
-            roster: &self.roster,
-            sessions: &self.sessions,
-            available: self.sessions.available().next().is_some(),
-            now: cx.now,
-        }
-    }
-
     /// Sends a feature's stanza. A subscription request is handled as if a client had sent it.
     fn send(
         &mut self,
@@ -41,7 +23,9 @@ impl Account {
         match (stanza.kind, stanza.to.clone()) {
             (_, Some(to)) if !self.may_send_to(&to, cx) => return,
             (StanzaType::Presence(PresenceType::Subscribe), Some(to)) => {
-                return self.subscription_sent(stanza, &to, true, cx, step);
+                return self
+                    .contacts()
+                    .subscription_sent(stanza, &to, true, cx, step);
             }
             (StanzaType::Message(_), _) => step.next_effects().push(AccountEffect::Accepted),
             _ => {}
@@ -88,7 +72,8 @@ impl Account {
         }
         match answer {
             Ok(payload) if from.as_ref().is_some_and(|from| self.is_own(from)) => {
-                self.respond(&request, payload, step.next_effects());
+                self.sessions
+                    .respond(&request, payload, step.next_effects());
             }
             answer => step.next_effects().answer(request, answer),
         }
@@ -141,8 +126,8 @@ impl Account {
                     session.deliver(stanza, out);
                 }
             }
-            FeatureAction::HidePresence(from) => self.hide_from(&from, out),
-            FeatureAction::ShowPresence(to) => self.show_to(&to, cx, out),
+            FeatureAction::HidePresence(from) => self.contacts().hide_from(&from, out),
+            FeatureAction::ShowPresence(to) => self.contacts().show_to(&to, cx, out),
             FeatureAction::QueryClient(question) => self.query_client(question, out),
             FeatureAction::Send(stanza) => self.send(stanza, cx, step),
             FeatureAction::SendToMany(stanza, mut to) => {
@@ -155,8 +140,11 @@ impl Account {
                 self.run_orders(features, Some(&session), cx, step);
             }
             FeatureAction::UnfollowRoom(room) => self.unfollow_on_all_phones(&room, cx, step),
-            FeatureAction::Displayed(chat, row) => self.owed.displayed(&chat, row),
-            FeatureAction::OfflineMessagesRemoved(rows, bytes) => self.removed(&rows, bytes),
+            FeatureAction::Displayed(chat, row) => self.unread.displayed(&chat, row),
+            FeatureAction::OfflineMessagesRemoved(rows, bytes) => {
+                self.offline().removed(&rows, bytes);
+                self.note_removed(&rows);
+            }
             FeatureAction::EndAllSessions(reason) => out.push(AccountEffect::End(reason)),
             FeatureAction::EndSession(jid, reason) => {
                 if let Some(session) = self.session_at(&jid) {
@@ -192,7 +180,9 @@ impl Account {
         is_meant: impl Fn(&AccountSession) -> bool,
         out: &mut AccountEffects,
     ) {
-        let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(payload));
+        let push = self
+            .iq_ids
+            .assign(Stanza::iq(IqType::Set, "").with_payload(payload));
         let push = push.with_from(self.jid.to_jid());
         for session in self.sessions.iter_mut().filter(|session| is_meant(session)) {
             session.deliver(push.clone().with_to(session.key.jid.clone()), out);
@@ -207,7 +197,9 @@ impl Account {
             payload,
             tag,
         } = question;
-        let request = self.push_id(Stanza::iq(IqType::Get, "").with_payload(payload));
+        let request = self
+            .iq_ids
+            .assign(Stanza::iq(IqType::Get, "").with_payload(payload));
         let Some(session) = self.sessions.at_mut(&session) else {
             return;
         };
@@ -253,47 +245,6 @@ impl Account {
         let orders = cx.env.features.on_client_reply(from, &tag, &answer, view);
         self.run_orders(orders, Some(from), cx, step);
     }
-
-    /// Hides the account's presence from the addresses in `items`: sends unavailable presence to
-    /// the matching subscribers and recipients of directed presence.
-    fn hide_from(&mut self, items: &[Jid], out: &mut AccountEffects) {
-        let subscribers = self.matching_subscribers(items);
-        for session in self.sessions.iter_mut() {
-            let shared = session
-                .remove_directed_matching(|jid| items.iter().any(|item| item_matches(item, jid)));
-            let hidden = subscribers.iter().filter(|_| session.presence.is_some());
-            let to: BTreeSet<Jid> = hidden.cloned().chain(shared).collect();
-            for to in to {
-                let gone = Stanza::presence(PresenceType::Unavailable);
-                out.route(gone.with_from(session.key.jid.clone()).with_to(to));
-            }
-        }
-    }
-
-    /// Sends the presence of every available resource to the subscribers that match `items`.
-    fn show_to(&mut self, items: &[Jid], cx: &AccountInputContext<'_>, out: &mut AccountEffects) {
-        for to in self.matching_subscribers(items) {
-            if cx.env.features.shares_presence(&to, self.view(cx)) {
-                self.show_presence(&to, cx, out);
-            }
-        }
-    }
-
-    /// The presence subscribers that match one of the addresses in `items`. For an address with a
-    /// resource, only that full JID is returned.
-    fn matching_subscribers(&self, items: &[Jid]) -> BTreeSet<Jid> {
-        let mut named = BTreeSet::new();
-        for subscriber in self.roster.subscribers() {
-            for item in items {
-                if item_matches(item, &subscriber) {
-                    named.insert(subscriber.clone());
-                } else if item.bare_str() == subscriber.as_str() {
-                    named.insert(item.clone());
-                }
-            }
-        }
-        named
-    }
 }
 
 /// Sends a message or presence to each of these addresses.
@@ -307,11 +258,4 @@ fn send_to_many(stanza: Stanza, to: Vec<Jid>, out: &mut AccountEffects) {
         }
     }
     out.push(AccountEffect::FanOut { stanza, to });
-}
-
-/// Whether `jid` matches the block list entry `item` by full JID, bare JID or domain (XEP-0191 §6).
-fn item_matches(item: &Jid, jid: &Jid) -> bool {
-    item.domain() == jid.domain()
-        && (item.local().is_none() || item.local() == jid.local())
-        && (item.resource().is_none() || item.resource() == jid.resource())
 }

@@ -9,8 +9,8 @@ use rookery_homes::StoreJobScheduler;
 use rookery_storage::message_log::LastIdAndUndeliveredCount;
 use rookery_storage::{AccountAccess, StoredAccountState};
 
+use super::contacts::removed_contacts;
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation};
-use super::subscription::removed_contacts;
 use super::{
     Account, AccountInput, AccountInputContext, InputQueue, InputSourceAndPermit, QueuedInput,
     ResourceBindRequest, StoreJobResults, UnackedMessageSummary,
@@ -138,8 +138,8 @@ impl AccountActorState {
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);
         let mut handled = Vec::new();
         for (input, cause) in left {
-            if !cx.is_only_home && !self.account.is_loaded() {
-                // Keep the input queued until the account's sessions are known.
+            if (!cx.is_only_home || input.is_room_update()) && !self.account.is_loaded() {
+                // Keep the input queued until the account's sessions and devices are known.
                 self.queue.push_back((input, cause));
                 continue;
             }

@@ -6,26 +6,15 @@ use rookery_stanza::payload::room_update::RoomUpdate;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
+use super::contacts::removed_contact;
 use super::effect::AccountInputOutcome;
 use super::events::MessageArrival;
+use super::handover::is_handover;
 use super::input::{is_departure, is_from_foreign_client};
 use super::privileged_iq::is_privileged_answer;
-use super::subscription::removed_contact;
 use super::{Account, AccountInputContext};
 
 impl Account {
-    /// Whether a stanza that was received earlier may still be delivered. Its sender may have been blocked since
-    /// (XEP-0191 §3.3).
-    pub(super) fn still_passes_filters(
-        &self,
-        stanza: &Stanza,
-        cx: &AccountInputContext<'_>,
-    ) -> bool {
-        let mut again = stanza.clone();
-        let verdict = cx.env.features.inbound(&mut again, self.view(cx));
-        verdict == FilterVerdict::Pass
-    }
-
     /// Passes presence and IQ results from a subscriber on another server to the features, which
     /// use them to discover the capabilities of the subscriber's client.
     fn follow_contact(
@@ -40,7 +29,8 @@ impl Account {
                 | StanzaType::Iq(IqType::Result)
         );
         let is_contact = |from: &Jid| {
-            !cx.env.hosts.is_local_domain(from.domain()) && self.roster.is_subscriber(from)
+            !cx.env.hosts.is_local_domain(from.domain())
+                && self.contacts.roster().is_subscriber(from)
         };
         if is_of_interest
             && is_from_foreign_client(stanza)
@@ -73,6 +63,9 @@ impl Account {
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);
         }
+        if is_handover(ingress) {
+            return self.take_over(&stanza, cx, step);
+        }
         if RoomUpdate::matches(&stanza) {
             return self.room_updated(&stanza, cx, step);
         }
@@ -80,7 +73,12 @@ impl Account {
             return step.next_effects().bounce(stanza, Condition::JidMalformed);
         }
         if let Some(contact) = removed_contact(&stanza, cx) {
-            return self.contact_removed(&contact, stanza, cx, step);
+            if self.with_contacts(cx, step, |it, step| {
+                it.contact_removed(&contact, stanza, cx, step)
+            }) {
+                self.contacts().forget_removed(&contact, step);
+            }
+            return;
         }
         if self.is_unanswerable(&stanza, cx) {
             return step
@@ -99,19 +97,37 @@ impl Account {
             return step.next_effects().ignore(&stanza);
         }
         if let Some(resource) = stanza.from.as_ref().filter(|_| is_departure(&stanza)) {
-            return self.announce_crashed_resource(resource.clone(), cx, step);
+            return self.with_contacts(cx, step, |it, step| {
+                it.announce_crashed_resource(resource.clone(), cx, step);
+            });
         }
         self.follow_contact(&stanza, cx, step);
+        self.dispatch_received(stanza, ingress, cx, step);
+    }
+
+    fn dispatch_received(
+        &mut self,
+        stanza: Stanza,
+        ingress: Option<StanzaDedupId>,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
         match stanza.kind {
             StanzaType::Message(kind) => {
                 self.message(stanza, kind, MessageArrival::Routed(ingress), cx, step);
             }
             StanzaType::Iq(kind) => self.iq(stanza, kind, cx, step),
-            StanzaType::Presence(PresenceType::Probe) => self.probe(&stanza, cx, step),
+            StanzaType::Presence(PresenceType::Probe) => {
+                self.with_contacts(cx, step, |it, step| it.probe(&stanza, cx, step));
+            }
             StanzaType::Presence(
                 PresenceType::Available | PresenceType::Unavailable | PresenceType::Error,
-            ) => self.presence_received(&stanza, cx, step.next_effects()),
-            StanzaType::Presence(kind) => self.subscription_received(stanza, kind, cx, step),
+            ) => self
+                .contacts()
+                .presence_received(&stanza, cx, step.next_effects()),
+            StanzaType::Presence(kind) => self.with_contacts(cx, step, |it, step| {
+                it.subscription_received(stanza, kind, cx, step);
+            }),
         }
     }
 }

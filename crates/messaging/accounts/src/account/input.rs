@@ -14,6 +14,8 @@ use rookery_stanza::{
 };
 use rookery_storage::message_log::StanzaDedupId;
 
+use super::handover::is_handover;
+use super::notifications::is_notification_id;
 use super::privileged_iq::is_privileged_answer;
 
 /// An event for an account. Inputs are handled strictly in order.
@@ -80,6 +82,8 @@ pub enum AccountInput {
     GroupsChanged,
     /// The timer of [`StartRoomsTimer`](super::AccountEffect::StartRoomsTimer) has expired.
     RoomsTimerExpired,
+    /// The time of [`Account::deadline`](super::Account::deadline) has come.
+    DeadlinePassed,
     /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
     /// Another node asks to get back the stanzas that it sent and that are still queued here,
@@ -170,7 +174,7 @@ impl AccountInput {
             // previous node delivered, and the message log must record that.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
-            Self::Received(stanza, _) => match stanza.kind {
+            Self::Received(stanza, ingress) => match stanza.kind {
                 StanzaType::Message(MessageType::Error) => false,
                 // XEP-0163 §4.3: PEP notifications go only to online resources.
                 StanzaType::Message(MessageType::Headline) => {
@@ -188,6 +192,8 @@ impl AccountInput {
                 StanzaType::Iq(kind) => {
                     kind.is_request()
                         || is_privileged_answer(stanza)
+                        || is_handover(*ingress)
+                        || stanza.id.as_deref().is_some_and(is_notification_id)
                         || RoomUpdate::concerns_offline_account(stanza)
                 }
             },
@@ -203,6 +209,7 @@ impl AccountInput {
             | Self::RepeatPresence(_)
             | Self::GroupsChanged
             | Self::RoomsTimerExpired
+            | Self::DeadlinePassed
             | Self::SessionsLost(_) => false,
         }
     }
@@ -221,6 +228,11 @@ impl AccountInput {
             StanzaType::Iq(IqType::Result) => RoomUpdate::concerns_offline_account(stanza),
             _ => false,
         }
+    }
+
+    /// Whether this input is a room's update, which the account cannot get again.
+    pub(super) fn is_room_update(&self) -> bool {
+        matches!(self, Self::Received(stanza, _) if RoomUpdate::concerns_offline_account(stanza))
     }
 
     /// Approximate size of the input's stanza in memory, in bytes; 0 for inputs without a stanza.

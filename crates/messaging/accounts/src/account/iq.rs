@@ -15,6 +15,17 @@ use super::effect::{
 use super::{Account, AccountInputContext};
 use crate::config::StrangerIqPolicy;
 
+/// Counts the IQs that the server has sent to the account's clients, such as roster pushes, to give each its own id.
+#[derive(Debug, Default)]
+pub(super) struct ServerIqIds(pub(super) u64);
+
+impl ServerIqIds {
+    pub(super) fn assign(&mut self, iq: Stanza) -> Stanza {
+        self.0 += 1;
+        iq.with_id(format!("push-{}", self.0))
+    }
+}
+
 impl Account {
     /// Handles an IQ that is addressed to the account's bare or full JID.
     pub(super) fn iq(
@@ -131,7 +142,9 @@ impl Account {
             _ if !self.exists() => SenderRelationToAccount::Stranger,
             None => SenderRelationToAccount::Own,
             Some(from) if self.is_own(from) => SenderRelationToAccount::Own,
-            Some(from) if self.roster.is_subscriber(from) => SenderRelationToAccount::Subscriber,
+            Some(from) if self.contacts.roster().is_subscriber(from) => {
+                SenderRelationToAccount::Subscriber
+            }
             Some(_) => SenderRelationToAccount::Stranger,
         }
     }

@@ -58,13 +58,14 @@ impl Account {
             }
             MessageRecipients::Sessions(to) => {
                 if kind == MessageType::Groupchat {
-                    self.cancel_deferred_wake(&stanza);
-                    self.wake_after_move(&stanza, cx, step);
+                    self.note_room_message(&stanza, cx);
                 }
                 self.message_for(to, stanza, arrival, cx, step);
             }
             MessageRecipients::Bounce => {
-                self.wake_for_bounced(&stanza, cx, step);
+                if kind == MessageType::Groupchat {
+                    self.note_room_message(&stanza, cx);
+                }
                 step.next_effects()
                     .bounce(stanza, Condition::ServiceUnavailable);
             }
@@ -136,23 +137,6 @@ impl Account {
     fn matching_sessions(&self, are_meant: impl Fn(&AccountSession) -> bool) -> MessageRecipients {
         let sessions = self.sessions.iter().filter(|session| are_meant(session));
         MessageRecipients::Sessions(sessions.map(|session| session.key.id).collect())
-    }
-
-    /// The sessions that must not get this stanza to the bare JID, because a filter of their own blocks it.
-    pub(super) fn hidden_from(
-        &self,
-        stanza: &Stanza,
-        cx: &AccountInputContext<'_>,
-    ) -> Vec<SessionId> {
-        let (features, account) = (&cx.env.features, self.view(cx));
-        if !features.filters_per_session(stanza, account) {
-            return Vec::new();
-        }
-        let sessions = self.sessions.iter();
-        let hidden = sessions
-            .filter(|session| !features.allows_delivery(stanza, Some(session.view()), account))
-            .map(|session| session.key.id);
-        hidden.collect()
     }
 
     /// Whether a stanza filter forbids storing this message offline. That is so if the filter blocked the message for

@@ -3,37 +3,39 @@
 //! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountInputOutcome`], in which every action waits
 //! until the writes that it depends on are durable. [`AccountActorState`] runs it on the node that owns the account.
 //!
-//! * `session_state`, `store_requests`, `input`, `effect`, `session`: the data that the modules below work on;
-//! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
-//! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
-//! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
-//! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
-//! * `appending`: writes to the account's message log; `deliver`: delivery to sessions; `offline_state`: stored messages that
-//!   no client has confirmed (XEP-0160); `backlog`: their paged delivery; `unstored`: unstored messages that queue
-//!   behind a backlog;
-//! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
-//! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `client_activity`: which
-//!   clients the user is actively using;
+//! An account has four parts. Each owns its state, sees the [`Profile`](profile::Profile) and the sessions, and knows no other part:
+//!
+//! * `contacts`: the roster with its presence (RFC 6121 §2 to §4);
+//! * `offline`: the stored messages that no client has confirmed, with each session's backlog and window (XEP-0160);
+//! * `rooms`: the subscriptions to rooms;
+//! * `push`: notifications (XEP-0357).
+//!
+//! `Account` routes stanzas and connects the parts:
+//!
+//! * `parts`: access to them; `input`, `effect`, `session`, `store_requests`: the data that all work on;
+//! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3); `host`: stanzas to a host (§10.5);
+//! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq` and `room_updates`;
+//! * `appending`: writes to the message log; `deliver`, `carbons` (XEP-0280), `undelivered`: delivery to sessions;
+//! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `revocation`: the life of a session;
+//! * `notices`, `notifications`, `phones`, `client_activity`: the input and output of push;
 //! * `privileged`, `privileged_iq`, `sender`: components that act for the account (XEP-0356);
-//! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
-//! * `rooms`: the rooms that the account follows without being in them;
-//! * `revocation`: ends logins and sessions after a new password or a ban;
-//! * `registration`: existing sessions, which a node learns of when it takes over the account;
-//! * `feature_actions`: actions that features request; `notifications`: reports pending messages to features.
+//! * `registration`, `handover`: the state that the account's next home needs;
+//! * `feature_actions`: actions that features request.
 
 mod anonymous;
 mod appending;
-mod backlog;
+mod background_writes;
 mod bind;
 mod carbons;
 mod client_activity;
+mod contacts;
 mod deliver;
 mod detached;
-mod directed;
 mod durable;
 mod effect;
 mod events;
 mod feature_actions;
+mod handover;
 mod home;
 mod host;
 mod inbound;
@@ -42,32 +44,30 @@ mod inputs;
 mod iq;
 mod log_summary;
 mod message;
+mod notices;
 mod notifications;
 mod offline;
-mod offline_state;
-mod offline_usage;
+mod offline_requests;
 mod outbound;
-mod presence;
+mod parts;
+mod phones;
 mod privileged;
 mod privileged_iq;
-mod probe;
+mod profile;
+mod push;
 mod registration;
 mod revocation;
+mod room_updates;
 mod rooms;
-mod roster;
 mod sender;
 mod session;
-mod session_state;
 mod sessions;
 mod store_requests;
 mod store_results;
-mod subscription;
 #[cfg(test)]
 mod tests;
-mod unavailable;
+mod unacked;
 mod undelivered;
-mod unstored;
-mod window;
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_delivery::SessionId;
@@ -78,8 +78,8 @@ use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner}
 use rookery_storage::{AccountAccess, StoredAccountState};
 
 pub use appending::DeduplicationIdGenerator;
-pub(crate) use backlog::PAGE_ROWS;
-pub(crate) use directed::DIRECTED;
+pub(crate) use contacts::DIRECTED;
+pub use contacts::removal_notice;
 pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{
@@ -91,21 +91,25 @@ pub use home::{
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputQueue, InputSourceAndPermit, QueuedInput};
-pub use offline_usage::UnackedMessageSummary;
+pub(crate) use log_summary::MessageLogSummary;
+pub(crate) use offline::PAGE_ROWS;
+pub use offline::UnackedMessageSummary;
 pub use privileged_iq::PrivilegedIqKey;
+pub(crate) use push::BADGE;
 pub use registration::decode_legacy_sessions;
-pub use session_state::ClientUnackedMessageIds;
 pub(crate) use store_requests::PendingMessageAppend;
 pub use store_results::StoreJobResults;
-
-pub(crate) use log_summary::MessageLogSummary;
-pub use subscription::removal_notice;
+pub use unacked::ClientUnackedMessageIds;
 pub use undelivered::stamp_resent_message;
 
 use crate::config::RouterConfig;
+use background_writes::BackgroundWrites;
 use bind::PendingBind;
-use offline_state::OfflineMessageState;
-use roster::AccountRoster;
+use contacts::Contacts;
+use iq::ServerIqIds;
+use offline::OfflineMessages;
+use push::{Push, UnreadChats};
+use rooms::RoomSubscriptions;
 use sessions::AccountSessions;
 
 /// The settings, hosts, features and services that all accounts share.
@@ -153,19 +157,26 @@ enum AccountExistence {
     Missing,
 }
 
+impl AccountExistence {
+    fn exists(self) -> bool {
+        matches!(self, Self::Stored | Self::Anonymous)
+    }
+}
+
 /// The state machine of one account: its sessions, roster, presence and offline messages.
 #[derive(Debug)]
 pub struct Account {
     jid: BareJid,
     existence: AccountExistence,
     access: AccountAccess,
-    roster: AccountRoster,
     sessions: AccountSessions,
     pending: Vec<PendingBind>,
-    owed: OfflineMessageState,
-    directed: directed::DirectedPresence,
-    /// Only an account that has subscribed to a room has them.
-    rooms: Option<Box<rooms::RoomPositions>>,
+    contacts: Contacts,
+    owed: OfflineMessages,
+    rooms: RoomSubscriptions,
+    push: Push,
+    unread: UnreadChats,
+    records: BackgroundWrites,
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<CarbonCopiedMessageHashes>>,
     ingress: DeduplicationIdGenerator,
@@ -174,11 +185,7 @@ pub struct Account {
     pub(crate) writer: MessageIdAssigner,
     /// The features' state for the account.
     feature_state: FeatureStateMap,
-    /// Counts the IQs that the server has sent to the account's clients (roster pushes and
-    /// queries). Used to generate their ids.
-    pushes: u64,
-    /// When the last resource became unavailable, in unix milliseconds.
-    last_unavailable: Option<u64>,
+    iq_ids: ServerIqIds,
 }
 
 // === impl Account ===
@@ -191,18 +198,21 @@ impl Account {
             jid,
             existence: AccountExistence::Unknown,
             access: AccountAccess::default(),
-            roster: AccountRoster::default(),
+
             sessions: AccountSessions::default(),
             pending: Vec::new(),
-            owed: OfflineMessageState::default(),
-            directed: directed::DirectedPresence::default(),
+            contacts: Contacts::default(),
+            owed: OfflineMessages::default(),
+            rooms: RoomSubscriptions::default(),
+            push: Push::default(),
+            unread: UnreadChats::default(),
+            records: BackgroundWrites::default(),
             copied: None,
-            rooms: None,
+
             ingress: DeduplicationIdGenerator::new(ingress),
             writer: MessageIdAssigner::default(),
             feature_state: FeatureStateMap::default(),
-            pushes: 0,
-            last_unavailable: None,
+            iq_ids: ServerIqIds::default(),
         }
     }
 
@@ -221,6 +231,12 @@ impl Account {
         )>,
     ) {
         let is_removed = stored.is_none() && self.existence == AccountExistence::Stored;
+        match &stored {
+            Some((state, ..)) if !self.is_loaded() => self.push.load(&state.data),
+            Some(_) => {}
+            None => self.records = BackgroundWrites::default(),
+        }
+        self.owed.set_stored(stored.is_some());
         self.existence = match (&stored, self.existence) {
             (Some(_), _) => AccountExistence::Stored,
             (None, AccountExistence::Anonymous) => AccountExistence::Anonymous,
@@ -229,13 +245,13 @@ impl Account {
         // If the account was just removed, keep its roster in memory, because its contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
-            self.roster.load(state.roster);
-            self.directed = directed::DirectedPresence::read(&self.jid, &state.data);
+
             self.owed.update_from_tail(tail);
             self.writer.continue_after(tail.last);
             let services = self.room_services_after_load(&state.data);
             self.feature_state.replace_account_data(kept);
             self.set_room_services(services);
+            self.contacts.load(&self.jid, state);
         }
     }
 
@@ -265,12 +281,6 @@ impl Account {
     /// Whether the account can be unloaded without loss: it has no session and no pending bind.
     pub fn is_idle(&self) -> bool {
         self.sessions.is_empty() && self.pending.is_empty()
-    }
-
-    /// The sessions whose one-to-one messages wait in the log, because their clients have too many unread.
-    pub fn backlogged_sessions(&self) -> usize {
-        let backlogs = self.sessions.iter().flat_map(|it| &it.backlog);
-        backlogs.filter(|it| it.window.is_some()).count()
     }
 
     /// Whether the account exists in the store, and so is worth keeping in memory while it is idle.
@@ -303,18 +313,41 @@ impl Account {
     ) {
         #[cfg(test)]
         tests::mistake(&input);
+        // More sessions may be about to register, whose devices would seem absent.
+        let knows_sessions = !matches!(input, AccountInput::Registered(_));
+        self.dispatch_input(input, cx, step);
+        if knows_sessions {
+            self.notify_devices(None, cx, step);
+        }
+        self.offline().read_next_page(step);
+        if self.rooms.is_in_use() {
+            self.room_feeds().read_rooms(cx, step);
+        }
+    }
+
+    #[inline]
+    fn dispatch_input(
+        &mut self,
+        input: AccountInput,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
         match input {
             AccountInput::Sent {
                 session,
                 stanza,
                 ingress,
             } => {
+                if self.records.deadline().is_some() && stanza.is_request() {
+                    // The request may change the same records.
+                    self.repeat_writes(step);
+                }
                 self.ingress.current = ingress;
                 self.handle_client_stanza(&session, stanza, cx, step);
                 self.ingress.current = None;
             }
             AccountInput::Received(stanza, ingress) => self.received(stanza, ingress, cx, step),
-            AccountInput::Probed { from } => self.probed(&from, cx, step.next_effects()),
+            AccountInput::Probed { from } => self.contacts().probed(&from, cx, step.next_effects()),
             AccountInput::Bind(bind) => self.bind(bind, cx, step),
             AccountInput::Unbound {
                 session,
@@ -323,16 +356,20 @@ impl Account {
                 self.unbound(&session, undelivered, cx, step);
             }
             AccountInput::Detached { session, waiting } => {
-                self.detached(session, waiting, cx, step);
+                self.detached(session, &waiting, cx, step);
             }
             AccountInput::Connected(session, state) => self.connected(session, state, cx, step),
             AccountInput::Confirmed { session, mut rows } => {
-                self.confirm_room_messages(session, &mut rows, step);
-                self.mark_seen(session, &rows, cx);
-                self.confirmed(rows, step);
+                self.note_confirmed(session, &rows, cx);
+                self.rooms.confirm(session, &mut rows, step);
+                self.offline().confirmed(rows, step);
             }
             AccountInput::Suspend(id) => self.prepare_move(id, step),
-            AccountInput::RoomsTimerExpired => self.rooms_timer_expired(cx.now, step),
+            AccountInput::RoomsTimerExpired => {
+                self.rooms.timer_expired();
+                self.store_room_positions(step);
+            }
+            AccountInput::DeadlinePassed => self.deadline_passed(cx, step),
             AccountInput::Refused {
                 session,
                 why,
@@ -340,22 +377,23 @@ impl Account {
             } => self.refused(session, why, batch, cx, step),
             AccountInput::Expired(session) => self.expired(session, cx, step),
             AccountInput::RepeatPresence(session) => {
-                self.repeat_presence(session, cx, step.next_effects());
+                self.contacts()
+                    .repeat_presence(session, cx, step.next_effects());
             }
-            AccountInput::GroupsChanged => self.groups_changed(cx, step.next_effects()),
+            AccountInput::GroupsChanged => self.contacts().groups_changed(cx, step.next_effects()),
             AccountInput::Registered(sessions) => self.register(sessions, cx, step),
             // Nothing to do here: the actor that runs the account answers a `Recall`, which is
             // another node's request to get its unprocessed stanzas back.
             AccountInput::Recall => {}
-            AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
+            AccountInput::SessionsLost(sessions) => self.with_contacts(cx, step, |it, step| {
+                it.announce_lost_sessions(sessions, cx, step);
+            }),
         }
-        self.read_next_page(step);
-        self.read_rooms(cx, step);
     }
 
     /// Stops the deliveries to a session that moves to another node, or is saved.
     fn prepare_move(&mut self, id: SessionId, step: &mut AccountInputOutcome) {
-        self.suspend(id);
+        self.offline().suspend(id);
         // Before the session may move, wait until its client's delivery confirmations are
         // in the message log. The account may follow the session to the other node, which
         // would otherwise deliver those messages again.
@@ -373,10 +411,7 @@ impl Account {
 
     /// Whether the account exists, either in the store or as an anonymous login.
     fn exists(&self) -> bool {
-        matches!(
-            self.existence,
-            AccountExistence::Stored | AccountExistence::Anonymous
-        )
+        self.existence.exists()
     }
 
     /// The host of the account.

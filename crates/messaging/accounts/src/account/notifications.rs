@@ -1,158 +1,234 @@
-//! Reports pending messages to features, so that they can send push notifications (XEP-0357).
+//! Sends the push notifications (XEP-0357) that are due, and reports their messages to the hooks.
 
-use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
-use rookery_extension::UndeliveredMessage;
+use rookery_delivery::{HookEvent, ReportedMessage};
+use rookery_extension::{FeatureAction, NOTIFICATION_ID_PREFIX, UndeliveredMessage};
 use rookery_stanza::{
     Condition, IqType, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
 };
-use smallvec::SmallVec;
 
-use super::effect::AccountInputOutcome;
+use super::effect::{AccountEffect, AccountInputOutcome};
+use super::push::{Device, Due, Notice, Reach, SentRequest, is_call};
+use super::rooms::can_be_fed;
 use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 
-/// Maximum remembered messages whose push notification was skipped because a client in active use
-/// was about to get them. The notification is sent later if that client's session ends first, or
-/// if more messages than these wait for it.
-const MAX_EXPECTED: usize = 16;
-
-/// A message, with its id if it is stored.
-type PendingMessage = (Stanza, Option<StoredMessageId>);
-
 impl Account {
-    /// Reports pending messages to the features, which may send push notifications.
+    /// Applies the push rule. It runs after every input, and nothing else starts a notification.
     ///
-    /// A message is pending if it is stored offline, or if its session is disconnected or not in
-    /// use. Incoming calls are always reported; other messages only if they reach no client that
-    /// the user is actively using.
-    pub(super) fn report_pending(
+    /// `ended` is a session that the input has removed.
+    #[inline]
+    pub(super) fn notify_devices(
         &mut self,
-        messages: &[PendingMessage],
+        ended: Option<&AccountSession>,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let (quiet, readable): (SmallVec<[_; 1]>, SmallVec<[_; 1]>) =
-            messages.iter().partition(|(stanza, _)| is_quiet(stanza));
-        self.owed
-            .record_quiet(quiet.iter().filter_map(|(_, row)| *row));
-        for (stanza, row) in &readable {
-            if let (Some(row), Some(from)) = (row, &stanza.from) {
-                self.owed.record_sender(*row, from.bare());
-            }
+        if self.push.has_work() && self.is_loaded() {
+            let mut push = std::mem::take(&mut self.push);
+            let due = push.due(&self.devices(ended, cx), |it| self.reach(it, cx), cx.now);
+            self.push = push;
+            self.send_due(due, cx, step);
         }
-        let overdue = self.expect_delivery(&readable, cx);
-        let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
-        let count = LazyCell::new(|| self.unread_count().saturating_add(unkept as u64).max(1));
-        let is_new = |(stanza, row): &&PendingMessage| {
-            let waits = |row| !self.reaches_attended_client(row, cx) || is_call(stanza);
-            row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
+    }
+
+    fn devices<'a>(
+        &'a self,
+        ended: Option<&'a AccountSession>,
+        cx: &AccountInputContext<'_>,
+    ) -> Vec<Device<'a>> {
+        let registered = cx.env.features.devices(self.view(cx)).into_iter();
+        let mut devices: Vec<_> = registered
+            .map(|it| Device::registered(it, &self.sessions))
+            .collect();
+        if cx.env.hooks.wants_events() {
+            devices.push(Device::OF_HOOKS);
+            devices.extend(self.sessions.iter().map(|it| Device::of_session(it, false)));
+            devices.extend(ended.map(|it| Device::of_session(it, true)));
+        }
+        devices
+    }
+
+    /// Whether a client in active use gets a message. A call rings on the other devices even so.
+    fn reach(&self, notice: &Notice, cx: &AccountInputContext<'_>) -> Reach {
+        let attended = || self.sessions.iter().filter(|it| it.is_attended(cx));
+        match (notice.own_row(), notice.stanza.from.as_ref()) {
+            (Some(row), _) if attended().next().is_some() && !is_call(&notice.stanza) => {
+                self.reach_of_row(row, cx)
+            }
+            (_, Some(from)) if notice.is_room_message() => {
+                let present = || attended().filter(|it| !it.is_absent_after_move());
+                // A subscriber's update names the occupants. A session may not know that the room has removed it.
+                let is_occupant = |it: &AccountSession| match notice.recipient() {
+                    Some(phone) => *phone != it.key.jid && it.nickname_in(from).is_some(),
+                    None => it
+                        .key
+                        .jid
+                        .resource()
+                        .is_some_and(|it| notice.is_not_for(it)),
+                };
+                let readers =
+                    || present().filter(|it| notice.recipient().is_none() && can_be_fed(it));
+                let has_it = |it: &AccountSession| {
+                    notice
+                        .room_position()
+                        .is_some_and(|(room, order)| self.rooms.has_passed(it.key.id, room, order))
+                };
+                if self.sessions.have_joined_as(from)
+                    || present().any(is_occupant)
+                    || readers().any(has_it)
+                {
+                    Reach::Sent
+                } else if readers().next().is_some() {
+                    Reach::Expected
+                } else {
+                    Reach::None
+                }
+            }
+            _ => Reach::None,
+        }
+    }
+
+    fn reach_of_row(&self, row: StoredMessageId, cx: &AccountInputContext<'_>) -> Reach {
+        let attended = || self.sessions.iter().filter(|it| it.is_attended(cx));
+        let is_assigned = self.sessions.have_row(row);
+        let gets_it = |it: &AccountSession| {
+            if is_assigned {
+                it.has(row)
+            } else {
+                it.takes_messages() && !it.is_held()
+            }
         };
-        // Avoid allocating in the usual case: a single message that needs no push notification.
-        let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), BTreeSet::new());
-        let (wants_events, mut reported) = (cx.env.hooks.wants_events(), Vec::new());
-        for (stanza, row) in overdue.iter().chain(messages.iter().filter(is_new)) {
-            // `expected` can overflow with the same message twice in one call.
-            if row.is_none_or(|row| rows.insert(row)) {
-                reported.extend(wants_events.then_some((stanza, *row)));
-                told.push(UndeliveredMessage {
-                    stanza,
-                    count: *count,
-                });
+        if attended().any(|it| it.was_sent(row) && !it.is_held()) {
+            Reach::Sent
+        } else if attended().any(gets_it) {
+            Reach::Expected
+        } else {
+            Reach::None
+        }
+    }
+
+    /// Sends each device one notification for all its messages.
+    fn send_due(
+        &mut self,
+        mut due: Vec<Due>,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        due.retain(|it| it.notice.is_new || self.is_unblocked(&it.notice, cx));
+        let mut by_device = BTreeMap::<_, Vec<_>>::new();
+        for Due { notice, devices } in &due {
+            for device in devices {
+                by_device.entry(*device).or_default().push(notice);
             }
         }
-        if told.is_empty() {
+        by_device.retain(|device, notices| self.wake(*device, notices, cx, step));
+        if cx.env.hooks.wants_events() {
+            for Due { notice, devices } in due.iter().filter(|it| it.notice.is_message()) {
+                self.report_pending(
+                    notice,
+                    devices.iter().any(|it| by_device.contains_key(it)),
+                    step,
+                );
+            }
+        }
+    }
+
+    /// Whether a message that has waited is still wanted. Its sender may have been blocked since.
+    fn is_unblocked(&self, notice: &Notice, cx: &AccountInputContext<'_>) -> bool {
+        !notice.is_message() || self.still_passes_filters(&notice.stanza, cx)
+    }
+
+    /// Asks the features to notify a device, for the first time or again. Returns whether one has acted.
+    fn wake(
+        &mut self,
+        device: u64,
+        notices: &[&Notice],
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) -> bool {
+        let messages = || notices.iter().filter(|it| it.is_message());
+        let unlogged = messages().filter(|it| it.row.is_none() && !it.is_room_message());
+        let count = self.unread.count(self.owed.rows(), &self.sessions)
+            + self.push.room_messages(device)
+            + unlogged.count() as u64;
+        let waiting = messages().map(|it| UndeliveredMessage {
+            stanza: &it.stanza,
+            count: count.max(1),
+        });
+        let orders = (cx.env.features).wake(device, &waiting.collect::<Vec<_>>(), self.view(cx));
+        let request = orders.iter().find_map(|it| match it {
+            FeatureAction::Send(iq) if iq.is_request() => Some(SentRequest {
+                id: iq.id.as_deref()?.into(),
+                is_remote: !cx.env.hosts.is_local_domain(iq.to.as_ref()?.domain()),
+            }),
+            _ => None,
+        });
+        self.push.sent(device, notices, request, cx.now);
+        let has_acted = !orders.is_empty();
+        self.run_orders(orders, None, cx, step);
+        has_acted
+    }
+
+    /// Reports a message that is due. `is_pushed` means that it has caused a notification.
+    ///
+    /// The provider may know devices that have not registered for push. So a message is also reported without a
+    /// notification, unless no session is detached and a client in the foreground gets it.
+    fn report_pending(&mut self, notice: &Notice, is_pushed: bool, step: &mut AccountInputOutcome) {
+        let connected = || {
+            self.sessions
+                .iter()
+                .filter(|it| !it.is_detached() && it.presence.is_some())
+        };
+        let is_in_foreground = connected()
+            .any(|it| it.takes_messages() && it.is_active() && !it.is_away())
+            && !self.sessions.iter().any(AccountSession::is_detached);
+        if is_pushed || !is_in_foreground || is_call(&notice.stanza) {
+            let count = connected().count();
+            let message = ReportedMessage {
+                stanza: notice.stanza.clone(),
+                row: notice.row,
+                ingress: None,
+            };
+            step.report(HookEvent::PendingMessage(message, count));
+            if count == 0 {
+                self.push.cover_sessions(notice);
+            }
+        }
+    }
+
+    /// Repeats the notifications that no service has taken, and stores the badges.
+    pub(super) fn repeat_notifications(
+        &mut self,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if !self.is_loaded() {
             return;
         }
-        let orders = cx.env.features.on_messages_waiting(&told, self.view(cx));
-        if wants_events {
-            self.report_for_push(&reported, !orders.is_empty(), step);
-        }
-        if !orders.is_empty() {
-            self.owed.record_notified(rows);
-            self.run_orders(orders, None, cx, step);
-        } else if self.sessions.len() > 1 {
-            self.owed.record_unseen(rows);
-        }
-    }
-
-    /// Remembers the messages that a client in active use is about to get. Returns those for which there is no more room:
-    /// that client is too far behind to be relied on.
-    fn expect_delivery(
-        &mut self,
-        messages: &[&PendingMessage],
-        cx: &AccountInputContext<'_>,
-    ) -> Vec<PendingMessage> {
-        let mut overdue = Vec::new();
-        for (stanza, row) in messages {
-            // A client in active use that has the message returns it when its session ends. One that is still reading
-            // older messages does not, even if a disconnected session has the message already.
-            let is_handed = |row| {
-                let mut attended = self.sessions.iter().filter(|it| it.is_attended(cx));
-                attended.any(|it| it.unconfirmed.contains(row))
-            };
-            let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
-            if row.is_some_and(|row| !is_handed(row) && self.reaches_attended_client(row, cx))
-                && !is_expected()
-            {
-                self.owed.expected.push_front((stanza.clone(), *row));
-            }
-            if self.owed.expected.len() > MAX_EXPECTED {
-                let oldest = self.owed.expected.pop_back();
-                let waits = |row| !is_handed(row) && !self.owed.is_notified(row);
-                overdue.extend(oldest.filter(|(_, row)| row.is_some_and(waits)));
+        self.notify_devices(None, cx, step);
+        let (retries, abandoned) = self.push.take_retries(cx.now);
+        for (device, notice) in retries {
+            if self.is_unblocked(&notice, cx) {
+                self.wake(device, &[&notice], cx, step);
+            } else {
+                self.push.sent(device, &[&notice], None, cx.now);
             }
         }
-        overdue
-    }
-
-    /// Requests the push notifications that were skipped because a session in active use was about to deliver the
-    /// messages. Called when a session has ended or lost its connection.
-    pub(super) fn notify_of_expected(
-        &mut self,
-        cx: &AccountInputContext<'_>,
-        step: &mut AccountInputOutcome,
-    ) {
-        let expected = std::mem::take(&mut self.owed.expected);
-        if !expected.is_empty() {
-            self.report_pending(&expected.into_iter().rev().collect::<Vec<_>>(), cx, step);
+        if abandoned > 0 {
+            step.next_effects()
+                .push(AccountEffect::NotificationsAbandoned(abandoned));
         }
+        step.write_records(&self.jid, Vec::from_iter(self.push.take_write(cx.now)));
     }
 
-    /// Whether a client that the user is actively using has this stored message, or is about to get it.
-    fn reaches_attended_client(&self, row: StoredMessageId, cx: &AccountInputContext<'_>) -> bool {
-        let takes = |session: &AccountSession| session.takes_messages() && !session.is_held();
-        let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
-        if self.sessions.have_row(row) {
-            reached.any(|session| session.has(row))
-        } else {
-            reached.any(takes)
-        }
+    /// The number of push notifications that no service has taken yet.
+    pub fn untaken_notifications(&self) -> usize {
+        self.push.untaken()
     }
 
-    /// The approximate number of unread messages: the offline ones, plus the longest queue of a disconnected session.
-    ///
-    /// The queues are not summed, because sessions mostly have the same messages.
-    pub(super) fn unread_count(&self) -> u64 {
-        let quiet = &self.owed.quiet;
-        let detached = self.sessions.iter().filter(|session| session.is_detached());
-        let unread = |session: &AccountSession| {
-            let rows = session.unconfirmed.iter();
-            rows.filter(|row| !quiet.contains(row)).count()
-        };
-        let most = detached.map(unread).max().unwrap_or_default();
-        let quiet = quiet
-            .iter()
-            .filter(|row| !self.sessions.have_row(**row))
-            .count();
-        let left = self.owed.rows().saturating_sub(quiet as u64);
-        let of_rooms = self.rooms.as_ref().map_or(0, |it| it.unread);
-        left.saturating_add(most as u64).saturating_add(of_rooms)
-    }
-
-    /// Passes an IQ reply from another account, service or server to the features.
+    /// Passes an IQ reply from another account, service or server to push and to the features.
     pub(super) fn handle_external_reply(
         &mut self,
         stanza: &Stanza,
@@ -168,23 +244,15 @@ impl Account {
                 _ => Some(Condition::UndefinedCondition.into()),
             },
         };
+        if is_notification_id(id) {
+            self.push.answered(id, error.is_none(), cx.now);
+        }
         let answer = error.as_ref().map_or(Ok(()), Err);
-        let view = self.view(cx);
-        let features = &cx.env.features;
-        let orders = features.on_iq_reply(from, id, answer, view);
+        let orders = cx.env.features.on_iq_reply(from, id, answer, self.view(cx));
         self.run_orders(orders, None, cx, step);
     }
 }
 
-/// Whether a message has no readable content, such as a receipt, marker or reaction.
-pub(super) fn is_quiet(message: &Stanza) -> bool {
-    MessageClassification::of(message, SenderOrRecipient::Recipient).push == PushUrgency::No
-}
-
-/// Whether the message is an incoming call to the bare JID.
-pub(super) fn is_call(message: &Stanza) -> bool {
-    let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
-    to_bare
-        && MessageClassification::of(message, SenderOrRecipient::Recipient).push
-            == PushUrgency::Call
+pub(super) fn is_notification_id(id: &str) -> bool {
+    id.starts_with(NOTIFICATION_ID_PREFIX) && id.len() <= 64
 }

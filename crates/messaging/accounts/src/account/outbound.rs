@@ -65,7 +65,8 @@ impl Account {
                     stanza.kind
                     && let Some(to) = &stanza.to
                 {
-                    self.subscription_sent(stanza.clone(), to, false, cx, step);
+                    self.contacts()
+                        .subscription_sent(stanza.clone(), to, false, cx, step);
                 }
                 sender.refuse(stanza, error, step.next_effects());
             }
@@ -117,6 +118,37 @@ impl Account {
         }
     }
 
+    /// Broadcasts presence without `to` (RFC 6120 §10.3.2).
+    fn broadcast(
+        &mut self,
+        key: &SessionKey,
+        stanza: Stanza,
+        kind: PresenceType,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        match kind {
+            PresenceType::Available => {
+                if self.with_contacts(cx, step, |it, step| it.available(key, stanza, cx, step)) {
+                    self.offline().inherit_from_detached(key.id);
+                }
+            }
+            PresenceType::Unavailable => {
+                if let Some(phone) = self
+                    .sessions
+                    .get(key.id)
+                    .filter(|_| self.is_phone(&key.jid, cx))
+                {
+                    phone.follow_rooms(false, cx, step);
+                }
+                self.with_contacts(cx, step, |it, step| it.unavailable(key, stanza, cx, step));
+            }
+            PresenceType::Probe | PresenceType::Error => step.next_effects().ignore(&stanza),
+            // Subscription requests and answers need a `to`.
+            _ => step.next_effects().bounce(stanza, Condition::BadRequest),
+        }
+    }
+
     fn sent_to_account(
         &mut self,
         sender: &StanzaSender,
@@ -142,13 +174,17 @@ impl Account {
             }
             // The user's subscription request to this contact is still unanswered, so drop the probe. Silence does not
             // reveal whether the contact's account exists.
-            StanzaType::Presence(PresenceType::Probe) if self.roster.is_pending_out(to) => {
+            StanzaType::Presence(PresenceType::Probe)
+                if self.contacts.roster().is_pending_out(to) =>
+            {
                 step.next_effects().ignore(&stanza);
             }
             StanzaType::Presence(PresenceType::Probe | PresenceType::Error) => {
                 self.route_or_receive(stanza, to, cx, step);
             }
-            StanzaType::Presence(_) => self.subscription_sent(stanza, to, true, cx, step),
+            StanzaType::Presence(_) => self
+                .contacts()
+                .subscription_sent(stanza, to, true, cx, step),
             // RFC 6121 §2.3.3: a request for another user's roster is refused without checking that the user exists.
             StanzaType::Iq(IqType::Get | IqType::Set)
                 if to.is_bare() && iq::is_roster(&stanza) && !self.is_own(to) =>
@@ -191,10 +227,10 @@ impl Account {
     ) {
         let is_available = stanza.kind == StanzaType::Presence(PresenceType::Available);
         // A subscriber gets unavailable presence with the broadcast, or when its subscription ends (§4.6.3, rule 1).
-        let is_subscriber = self.roster.is_subscriber(to) && !stanza.has("x", MUC);
+        let is_subscriber = self.contacts.roster().is_subscriber(to) && !stanza.has("x", MUC);
         if let Some(session) = self.sessions.get_mut(session) {
             let gets_broadcast = is_subscriber && session.presence.is_some();
-            session.deferred_pushes.remove(to);
+            self.push.forget_room(to, Some(&session.key.jid));
             if !is_available {
                 session.remove_directed_recipient(to);
             } else if !gets_broadcast && !session.add_directed_recipient(to) {
@@ -205,7 +241,7 @@ impl Account {
         }
         if cx.env.hosts.is_external(to.domain()) {
             if let Some(from) = stanza.from.as_ref().filter(|_| is_available) {
-                self.record_directed(from, to, cx, step);
+                self.contacts().record_directed(from, to, cx, step);
             }
             let ingress = StanzaDedupId::of_presence(session.0, self.ingress.next_id());
             let from = stanza.from.clone();
@@ -216,7 +252,8 @@ impl Account {
             }
         } else if self.is_own(to) {
             // As an inbound stanza, unavailable presence to the bare JID would report a crashed resource.
-            self.presence_received(&stanza, cx, step.next_effects());
+            self.contacts()
+                .presence_received(&stanza, cx, step.next_effects());
         } else {
             step.next_effects().route(stanza);
         }
@@ -341,7 +378,9 @@ impl Account {
             PresenceType::Subscribed | PresenceType::Unsubscribe | PresenceType::Unsubscribed,
         ) = stanza.kind
         {
-            return self.subscription_sent(stanza, to, false, cx, step);
+            return self
+                .contacts()
+                .subscription_sent(stanza, to, false, cx, step);
         }
         step.next_effects()
             .bounce(stanza, Condition::RemoteServerNotFound);

@@ -3,24 +3,30 @@
 use std::sync::Arc;
 
 use rookery_extension::address_to_home;
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaDedupId, StanzaType, ns};
-use rookery_storage::{RosterUpdate, RosterWrite, Subscription};
-use rookery_xml::Element;
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaDedupId, StanzaType};
 
 use super::effect::{AccountEffects, AccountInputOutcome};
-use super::roster::item;
 use super::sender::{StanzaSender, bounce_wrapper};
 use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
-    /// Whether a component may make this roster request (XEP-0356 §3).
-    pub(super) fn is_privileged(
-        &self,
-        from: &Jid,
-        kind: StanzaType,
+    /// Handles a roster request. Only the account itself or a privileged component may send one (RFC 6121 §2.1.5).
+    pub(super) fn roster_request(
+        &mut self,
+        request: Stanza,
         cx: &AccountInputContext<'_>,
-    ) -> bool {
+        step: &mut AccountInputOutcome,
+    ) {
+        let may = |from: &Jid| self.is_own(from) || self.is_privileged(from, request.kind, cx);
+        if !request.from.as_ref().is_some_and(may) {
+            return step.next_effects().bounce(request, Condition::Forbidden);
+        }
+        self.contacts().roster_request(request, cx, step);
+    }
+
+    /// Whether a component may make this roster request (XEP-0356 §3).
+    fn is_privileged(&self, from: &Jid, kind: StanzaType, cx: &AccountInputContext<'_>) -> bool {
         let privileges = self.host(cx).and_then(|host| host.privileges(from));
         self.is_usable(cx)
             && privileges.is_some_and(|it| match kind {
@@ -29,70 +35,11 @@ impl Account {
             })
     }
 
-    /// Whether the server has opened this session itself, for an administrative operation.
-    fn is_internal_session(&self, jid: &Jid) -> bool {
-        let session = self.sessions.at(jid).filter(|_| self.is_own(jid));
-        session.is_some_and(|it| it.credential_version.is_none())
-    }
-
     /// Whether an administrative operation has chosen another address of the account as a message's sender.
     pub(super) fn keeps_from(&self, session: &Jid, stanza: &Stanza) -> bool {
         matches!(stanza.kind, StanzaType::Message(_))
             && (stanza.from.as_ref()).is_some_and(|it| it != session && self.is_own(it))
-            && self.is_internal_session(session)
-    }
-
-    /// The subscription state that an administrative operation sets, or that a privileged component, such as a gateway,
-    /// sets for a contact on its own domain.
-    ///
-    /// In all other cases a roster set cannot change the subscription state (RFC 6121 §2.1.2.5).
-    pub(super) fn granted(
-        &self,
-        request: &Stanza,
-        query: &Element,
-        contact: &BareJid,
-    ) -> Option<Subscription> {
-        let from = request.from.as_ref()?;
-        let item = query.child("item", ns::ROSTER)?;
-        let state = match item.attribute("subscription")? {
-            "both" => Subscription::Both,
-            "to" => Subscription::To,
-            "from" => Subscription::From,
-            "none" => Subscription::None,
-            _ => return None,
-        };
-        let is_gateway = !self.is_own(from) && contact.domain() == from.domain();
-        let is_forced = item.attribute("forced").is_some() && self.is_internal_session(from);
-        (is_gateway || is_forced).then_some(state)
-    }
-
-    /// Sends roster pushes to privileged components (XEP-0356 §3.4).
-    pub(super) fn push_to_components(
-        &mut self,
-        update: &RosterUpdate,
-        cx: &AccountInputContext<'_>,
-        out: &mut AccountEffects,
-    ) {
-        let Some(host) = self.host(cx).filter(|host| !host.privileged.is_empty()) else {
-            return;
-        };
-        let readers = host.privileged.iter().filter(|(_, it)| it.reads_rosters);
-        let readers: Vec<Jid> = readers
-            .filter_map(|(domain, _)| Jid::parse(domain).ok())
-            .collect();
-        for write in &update.writes {
-            let changed = match write {
-                RosterWrite::Put(contact) if contact.listed => item::to_element(contact),
-                RosterWrite::Remove(tombstone) => item::removal(&tombstone.jid),
-                RosterWrite::Put(_) | RosterWrite::RemoveUnlisted(_) => continue,
-            };
-            let query = item::query(update.version.to_string(), [changed]);
-            let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(query));
-            let push = push.with_from(self.jid.to_jid());
-            for reader in &readers {
-                out.route(push.clone().with_to(reader.clone()));
-            }
-        }
+            && self.sessions.is_internal(session)
     }
 
     /// Whether components may act for the account. They have no credential version, so a new password stops none.

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rookery_delivery::{SessionDelivery, SessionKey};
+use rookery_delivery::{SessionCloseReason, SessionDelivery, SessionKey};
 use rookery_extension::{FeatureStateMap, FeatureStateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{ClientId, Jid, Stanza, StanzaType, StoredMessageId};
+use rookery_stanza::{ClientId, Jid, Stanza, StanzaType};
 
+use super::client_activity::ClientActivityState;
 use super::effect::{AccountEffect, AccountEffects};
-use super::rooms::DeferredPushes;
-use super::session_state::{ClientActivityState, ClientUnackedMessageIds, SessionBacklog};
+use super::offline::Inbox;
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
 /// Maximum recipients of one session's directed presence. Presence to further recipients bounces, because the server
@@ -72,21 +72,9 @@ pub(crate) struct AccountSession {
     pub(super) suspended: bool,
     /// Whether the session has moved or was restored, and has not yet resumed or reported that its client is away.
     pub(super) has_moved: bool,
-    /// The room's key and the sort key of each room's first message that has caused a push notification since the move.
-    pub(super) pushed_since_move: Box<[(u64, u64)]>,
     /// The session's feature state. Allocated on first use, because few sessions have any.
     pub(super) features: Option<Box<SessionFeatureState>>,
-    /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
-    /// routed to this session.
-    pub(super) after: Option<StoredMessageId>,
-    /// Stored messages that were delivered to the session and that its client has not confirmed.
-    pub(super) unconfirmed: ClientUnackedMessageIds,
-    /// Stored messages that the session has yet to receive from the message log.
-    pub(super) backlog: Option<Box<SessionBacklog>>,
-    /// Whether the session has got a stored message that is newer than the offline messages which another is reading.
-    pub(super) is_ahead: bool,
-    /// Room messages that caused no push notification because the session seemed connected.
-    pub(super) deferred_pushes: DeferredPushes,
+    pub(super) inbox: Inbox,
 }
 
 /// Deliveries for a closing session, which are rerouted once it has unbound.
@@ -149,13 +137,8 @@ impl AccountSession {
             attention: ClientActivityState::default(),
             suspended: false,
             has_moved: false,
-            pushed_since_move: Box::default(),
             features: None,
-            after: None,
-            unconfirmed: ClientUnackedMessageIds::default(),
-            backlog: None,
-            is_ahead: false,
-            deferred_pushes: DeferredPushes::default(),
+            inbox: Inbox::default(),
         }
     }
 
@@ -199,6 +182,15 @@ impl AccountSession {
     /// Marks the session as closing: further stanzas for it are buffered, and rerouted once it has unbound.
     pub(crate) fn hold(&mut self) {
         self.held.get_or_insert_default();
+    }
+
+    /// Asks the session to end, and stops delivering to it.
+    pub(super) fn close(&mut self, reason: SessionCloseReason, out: &mut AccountEffects) {
+        if !self.is_held() {
+            self.hold();
+            out.push(AccountEffect::Expire(self.key.id));
+        }
+        out.push(AccountEffect::Close(self.key.id, reason));
     }
 
     /// Whether the session is closing and accepts no more deliveries.

@@ -4,8 +4,11 @@ use rookery_delivery::{SessionId, SessionKey};
 use rookery_extension::SessionView;
 use rookery_stanza::{Jid, Stanza, StoredMessageId};
 
+use rookery_xml::Element;
+
 use super::effect::AccountEffects;
 use super::session::{AccountSession, AvailablePresence};
+use crate::labels::RoutingOutcome;
 
 /// All bound resources of an account.
 #[derive(Debug, Default)]
@@ -90,6 +93,13 @@ impl AccountSessions {
         self.list.iter().any(|session| session.has(row))
     }
 
+    /// Whether one of the sessions sends messages to a room under this address.
+    pub(super) fn have_joined_as(&self, occupant: &Jid) -> bool {
+        self.list
+            .iter()
+            .any(|it| it.directed_recipients.contains(occupant))
+    }
+
     /// The available resources.
     pub(crate) fn available(&self) -> impl Iterator<Item = (&AccountSession, &AvailablePresence)> {
         self.list
@@ -113,6 +123,27 @@ impl AccountSessions {
         for session in self.list.iter_mut().filter(|session| session.interested) {
             session.deliver(stanza.clone(), out);
         }
+    }
+
+    /// Answers a request of one of the account's own sessions, in order with its other deliveries.
+    pub(super) fn respond(
+        &mut self,
+        request: &Stanza,
+        payload: Option<Element>,
+        out: &mut AccountEffects,
+    ) {
+        out.settled(request.kind, RoutingOutcome::Local);
+        let answer = request.result_reply(payload);
+        match answer.to.as_ref().and_then(|to| self.at_mut(to)) {
+            Some(session) => session.deliver(answer, out),
+            None => out.route(answer),
+        }
+    }
+
+    /// Whether the server has opened the session at this JID itself, for an administrative operation.
+    pub(super) fn is_internal(&self, jid: &Jid) -> bool {
+        self.at(jid)
+            .is_some_and(|it| it.credential_version.is_none())
     }
 
     /// Makes a resource available with this presence. Returns `true` if this is its initial presence (RFC 6121 §4.2).

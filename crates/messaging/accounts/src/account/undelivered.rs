@@ -7,6 +7,7 @@ use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
 use super::events::MessageArrival;
+use super::profile::add_delay_stamp;
 use super::session::{AccountSession, refuse_request};
 use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
@@ -20,31 +21,24 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        self.take_room_messages(
-            &mut returned,
-            ended.is_some_and(|it| !it.is_detached()),
-            cx,
-            step,
-        );
+        // Wrappers stay unread in their rooms' logs.
+        returned.retain(|it| {
+            it.recovery
+                .row()
+                .and_then(StoredMessageId::room_position)
+                .is_none()
+        });
         // Skip a stored message that the client of another session has confirmed in the meantime.
-        let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
-        let row = |delivery: &SessionDelivery| {
-            let row = delivery.recovery.row().filter(is_owed)?;
-            Some((delivery.stanza.clone(), Some(row)))
-        };
+        let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.was_sent(*row));
+        let row =
+            |it: &SessionDelivery| Some((it.recovery.row().filter(is_owed)?, it.stanza.clone()));
         let rows: Vec<_> = returned.iter().filter_map(row).collect();
         for delivery in returned {
             self.reroute(delivery, ended, cx, step);
         }
-        if let Some(ended) = ended {
-            self.owed.allow_renotify(ended);
+        for (row, stanza) in &rows {
+            self.report_if_offline(stanza, *row, cx, step);
         }
-        for (stanza, row) in &rows {
-            if let Some(row) = row {
-                self.report_if_offline(stanza, *row, cx, step);
-            }
-        }
-        self.report_pending(&rows, cx, step);
     }
 
     /// Reroutes one stanza that a session could not deliver. A message is routed anew (RFC 6121 §8.5) with a delay
@@ -57,11 +51,13 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         match delivery.recovery {
-            UndeliveredStanzaRecovery::Session | UndeliveredStanzaRecovery::Unstored(_) => {}
+            UndeliveredStanzaRecovery::Session
+            | UndeliveredStanzaRecovery::Unstored(_)
+            | UndeliveredStanzaRecovery::Occupant(_) => {}
             // The message is still in the message log, and will be read from there again.
             UndeliveredStanzaRecovery::Log(row) => {
-                self.release_undelivered(row);
-                return self.returned_before(row);
+                self.offline().release_undelivered(row);
+                return self.offline().returned_before(row);
             }
             UndeliveredStanzaRecovery::Copy(_) | UndeliveredStanzaRecovery::RepeatedCopy(_) => {
                 return;
@@ -113,38 +109,8 @@ impl Account {
         if matches!(kind, MessageType::Groupchat | MessageType::Headline) && has_successor() {
             return step.next_effects().ignore(&stanza);
         }
-        self.add_delay_stamp(&mut stanza, cx.now);
+        add_delay_stamp(&self.jid, &mut stanza, cx.now);
         self.message(stanza, kind, MessageArrival::Returned(digest), cx, step);
-    }
-
-    /// Adds this server's delay stamp for `received`, in unix milliseconds, unless the message has one.
-    pub(super) fn add_delay_stamp(&self, message: &mut Stanza, received: u64) {
-        let is_ours = |delay: &DelayedDelivery| {
-            let from = delay.from.as_ref();
-            from.is_some_and(|from| from.as_str() == self.jid.domain())
-        };
-        let is_noted = message.has(DelayedDelivery::NAME, ns::DELAY)
-            && message.children().is_ok_and(|all| {
-                all.iter()
-                    .filter_map(DelayedDelivery::parse)
-                    .any(|it| is_ours(&it))
-            });
-        if !is_noted {
-            message.append(self.delay(received).to_element());
-        }
-    }
-
-    /// This server's delay stamp for `received`, in unix milliseconds.
-    pub(super) fn delay(&self, received: u64) -> DelayedDelivery {
-        let received = i64::try_from(received).unwrap_or(i64::MAX);
-        match Jid::from_parts(None, self.jid.domain(), None) {
-            Ok(host) => DelayedDelivery::new(host, received),
-            Err(_) => DelayedDelivery {
-                from: None,
-                stamp: received,
-                reason: None,
-            },
-        }
     }
 }
 

@@ -55,7 +55,7 @@ impl AccountQueue {
         };
         match delivery.recovery {
             Recovery::Copy(None) => carbon_direction(stanza).is_some(),
-            Recovery::Session | Recovery::Unstored(_) => {
+            Recovery::Session | Recovery::Unstored(_) | Recovery::Occupant(_) => {
                 !stanza.has("result", ns::ARCHIVE) && !stanza.has("result", ns::ARCHIVE_V1)
             }
             _ => true,

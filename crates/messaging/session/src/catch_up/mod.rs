@@ -75,18 +75,22 @@ impl SessionActor {
         self.catch_up.as_ref().map_or(0, |it| it.deferred.bytes())
     }
 
-    /// Reads the latest one-to-one messages of which only the ids are kept. The home needs them for push notifications
+    /// Reads the latest messages of which only the ids are kept. The home needs them for push notifications
     /// when the client is gone. `None` if there are none.
     pub(crate) fn read_for_push(
         &self,
         time_limit: Duration,
     ) -> Option<impl Future<Output = Vec<SessionDelivery>> + use<>> {
-        let wanted = self.catch_up.as_ref()?.deferred.account.latest_originals();
-        let (log, account) = (Arc::clone(&self.shared.log), self.session.key()?.jid.bare());
+        let (deferred, session) = (&self.catch_up.as_ref()?.deferred, self.session.key()?.jid);
+        let (wanted, rooms) = (deferred.account.latest_originals(), deferred.room_ends());
+        let (log, account) = (Arc::clone(&self.shared.log), session.bare());
         let bytes = self.shared.config.get().max_outgoing_bytes;
-        (!wanted.is_empty()).then_some(async move {
+        (!wanted.is_empty() || !rooms.is_empty()).then_some(async move {
             let mut messages = Vec::new();
-            let read = push::read(&*log, &account, &wanted, bytes, &mut messages);
+            let read = async {
+                push::read(&*log, &account, &wanted, bytes, &mut messages).await?;
+                push::read_rooms(&*log, &session, rooms, &mut messages).await
+            };
             let result = timeout(time_limit, read).await;
             let result = result.unwrap_or_else(|it| Err(StoreError::Unavailable(it.to_string())));
             if let Err(error) = result {

@@ -1,18 +1,85 @@
 //! Reads the messages of a client that is behind and gone, so that its home can send push notifications.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use rookery_archive::excerpt;
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{BareJid, MessageType, Stanza, ns};
+use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::MessageLog;
-use rookery_xml::Element;
 
 use super::account_queue::{AccountLogPage, ArchivedMessage};
+use super::deferred::DeferredStanzas;
+use super::sender_queue::{RoomLogPage, SenderQueue, has_reached};
+use super::window::Volume;
 
-/// Maximum payload of an excerpt.
-const EXCERPT_BYTES: usize = 1024;
+/// The rooms with the latest messages that are read.
+const MAX_ROOMS: usize = 32;
+/// A room's log is read from the last message of this many authors on, because the last author's may be a reaction.
+const AUTHORS: usize = 8;
+const ROOM_PAGE: Volume = Volume {
+    stanzas: 32,
+    bytes: 16 * 1024,
+};
 
-/// The characters of the body that an excerpt keeps. They fit even if all are escaped.
-const EXCERPT_BODY_CHARS: usize = 100;
+/// The end of one room's messages that were left in its log.
+pub(super) struct RoomEnd {
+    room: BareJid,
+    orders: Range<u64>,
+    authors: BTreeMap<Jid, u64>,
+}
+
+impl DeferredStanzas {
+    pub(super) fn room_ends(&self) -> Vec<RoomEnd> {
+        let end = |(room, queue): (&BareJid, &SenderQueue)| {
+            let spans = queue.spans().next()?.start..queue.spans().last()?.end;
+            let mut latest: Vec<_> = queue.authors.values().copied().collect();
+            latest.sort_unstable();
+            let start = latest.get(latest.len().saturating_sub(AUTHORS))?;
+            Some(RoomEnd {
+                room: room.clone(),
+                orders: spans.start.max(*start)..spans.end,
+                authors: queue.authors.clone(),
+            })
+        };
+        let mut ends: Vec<_> = self.queues.iter().filter_map(end).collect();
+        ends.sort_by_key(|it| std::cmp::Reverse(it.orders.end));
+        ends.truncate(MAX_ROOMS);
+        ends
+    }
+}
+
+/// Appends the messages of these rooms to `messages`, each room's newest first.
+pub(super) async fn read_rooms(
+    log: &dyn MessageLog,
+    session: &Jid,
+    ends: Vec<RoomEnd>,
+    messages: &mut Vec<SessionDelivery>,
+) -> Result<(), StoreError> {
+    for RoomEnd {
+        room,
+        orders,
+        authors,
+    } in ends
+    {
+        let mut found = RoomLogPage::read(log, &room, orders.clone(), ROOM_PAGE).await?;
+        if found.end < orders.end {
+            found.messages.extend(
+                RoomLogPage::read(log, &room, orders.end - 1..orders.end, ROOM_PAGE)
+                    .await?
+                    .messages,
+            );
+        }
+        let wanted = found
+            .messages
+            .into_iter()
+            .rev()
+            .filter(|(order, it)| has_reached(&authors, *order, it));
+        messages.extend(wanted.map(|(_, it)| it.delivery.stanza.with_to(session.clone()).into()));
+    }
+    Ok(())
+}
 
 /// Appends the `wanted` messages to `messages`, in pages of about `bytes`. Those after the first page become excerpts.
 ///
@@ -37,57 +104,4 @@ pub(super) async fn read(
         }
     }
     Ok(())
-}
-
-/// Reduces a message to what a push notification needs: the start of its body, and the names of its other children.
-/// No client gets an excerpt, because the home delivers a stored message from the log.
-fn excerpt(message: &Stanza) -> Stanza {
-    let mut children = message.children().unwrap_or_default();
-    children.sort_by_key(|it| !it.is("body", ns::CLIENT));
-    let (mut kept, mut room) = (Vec::new(), EXCERPT_BYTES);
-    for child in children {
-        let mut short = Element::new(child.name().to_owned(), child.namespace().to_owned());
-        if kept.is_empty() && child.is("body", ns::CLIENT) {
-            let text: String = child.text().chars().take(EXCERPT_BODY_CHARS).collect();
-            short.push_text(text);
-        }
-        if let Some(left) = room.checked_sub(short.to_bytes(ns::CLIENT).len()) {
-            room = left;
-            kept.push(short);
-        }
-    }
-    // A clone would keep the whole message's buffer alive.
-    let mut excerpt = Stanza::message(MessageType::Chat).with_payloads(&kept);
-    excerpt.kind = message.kind;
-    excerpt.to.clone_from(&message.to);
-    excerpt.from.clone_from(&message.from);
-    excerpt.id = message.id.clone().filter(|it| it.len() <= EXCERPT_BYTES);
-    excerpt
-}
-
-#[cfg(test)]
-mod tests {
-    use rookery_archive::{MessageClassification, SenderOrRecipient};
-
-    use super::*;
-
-    #[test]
-    fn an_excerpt_is_small_and_as_urgent_as_its_message() {
-        let text = "&amp;".repeat(5000);
-        let urgency =
-            |it: &Stanza| MessageClassification::of(it, SenderOrRecipient::Recipient).push;
-        for payload in [
-            format!("{}<body>{text}</body>", "<x xmlns='urn:x'/>".repeat(100)),
-            format!("<encrypted xmlns='urn:xmpp:omemo:2'><payload>{text}</payload></encrypted>"),
-            "<propose xmlns='urn:xmpp:jingle-message:0' id='1'/>".to_owned(),
-            "<received xmlns='urn:xmpp:receipts' id='1'/>".to_owned(),
-        ] {
-            let xml = format!("<message type='chat' from='a@b/c' id='m'>{payload}</message>");
-            let message = Stanza::parse_trusted(xml.into()).unwrap();
-            let short = excerpt(&message);
-            assert!(short.payload().len() <= EXCERPT_BYTES);
-            assert_eq!(urgency(&short), urgency(&message));
-            assert_eq!((short.from, short.id), (message.from, message.id));
-        }
-    }
 }

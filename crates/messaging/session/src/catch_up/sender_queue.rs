@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use rookery_delivery::SessionDelivery;
+use rookery_archive::followers::occupant_position;
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType, StoredMessageId};
 use rookery_storage::StoreError;
@@ -230,7 +231,11 @@ fn coalescing_key(stanza: &Stanza) -> Option<StanzaCoalescingKey> {
 }
 
 /// Whether a message of the room's log had reached the session.
-fn has_reached(authors: &BTreeMap<Jid, u64>, order: u64, message: &UnacknowledgedStanza) -> bool {
+pub(super) fn has_reached(
+    authors: &BTreeMap<Jid, u64>,
+    order: u64,
+    message: &UnacknowledgedStanza,
+) -> bool {
     let from = message.delivery.stanza.from.as_ref();
     from.and_then(|it| authors.get(it)) >= Some(&order)
 }
@@ -277,7 +282,16 @@ impl RoomLogPage {
         let found = range.scan(log, end, rows, limit.bytes).await?;
         let last = found.rows.last().filter(|_| !found.is_last);
         let parse = |row: &MessageRow| {
-            let (delivery, sent) = (row.to_room_message(room)?.into(), row.received);
+            // The span does not tell whether the account has subscribed, so the client's receipt is always reported.
+            let recovery =
+                UndeliveredStanzaRecovery::Occupant(occupant_position(room, row.id.order()));
+            let (delivery, sent) = (
+                SessionDelivery {
+                    recovery,
+                    ..row.to_room_message(room)?.into()
+                },
+                row.received,
+            );
             Some((row.id.order(), UnacknowledgedStanza { delivery, sent }))
         };
         Ok(Self {

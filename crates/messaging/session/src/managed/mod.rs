@@ -242,7 +242,9 @@ impl SessionActor {
         let left = managed.map_or(0, |managed| managed.core.unacknowledged_size().0);
         let metrics = &self.shared.stream_management;
         metrics.unacknowledged_changed(left + stanzas.len(), left);
-        let rows = stanzas.iter().filter_map(|one| one.delivery.recovery.row());
+        let rows = stanzas
+            .iter()
+            .filter_map(|one| one.delivery.recovery.receipt());
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             self.confirm(rows, ctx);

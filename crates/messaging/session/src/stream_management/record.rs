@@ -66,6 +66,9 @@ pub(crate) struct UnackedStanzaProto {
     /// Whether the stanza is a copy, such as a carbon, which is not rerouted if undelivered.
     #[prost(bool, tag = "5")]
     copy: bool,
+    /// Both halves of the position in its room's log, for a message that the session got as an occupant.
+    #[prost(fixed64, repeated, tag = "6")]
+    occupant: Vec<u64>,
 }
 
 /// The serialised state omits any unanswered `<r/>` and the queue limits. The node that reads it applies its own
@@ -159,6 +162,11 @@ impl UnackedStanzaProto {
             order: row.map(StoredMessageId::order),
             salt: row.map_or(0, StoredMessageId::salt),
             copy: delivery.recovery.is_copy(),
+            occupant: delivery
+                .recovery
+                .occupant_position()
+                .map(|it| vec![it.order(), it.salt()])
+                .unwrap_or_default(),
             sent,
         }
     }
@@ -176,7 +184,12 @@ impl TryFrom<UnackedStanzaProto> for UnacknowledgedStanza {
                 UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(order, message.salt))
             }
             None if message.copy => UndeliveredStanzaRecovery::Copy(None),
-            None => UndeliveredStanzaRecovery::Session,
+            None => match message.occupant[..] {
+                [order, salt] => {
+                    UndeliveredStanzaRecovery::Occupant(StoredMessageId::from_halves(order, salt))
+                }
+                _ => UndeliveredStanzaRecovery::Session,
+            },
         };
         Ok(Self {
             delivery,

@@ -125,16 +125,17 @@ impl WorkerLocalAccounts {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        if self.remote.is_some() && !slot.home.account.is_loaded() {
+        let (refused, handled) = slot.home.load_failed(&cx);
+        if (self.remote.is_some() || !slot.home.queue.is_empty()) && !slot.home.account.is_loaded()
+        {
             self.failed_loads.insert(account.clone());
         }
-        let (refused, handled) = slot.home.load_failed(&cx);
         if slot.home.account.is_idle()
             && slot.home.queue.is_empty()
             && !slot.home.account.is_loaded()
         {
-            if slot.home.account.has_subscribed() {
-                // A timer will load the account again, and store its positions.
+            if slot.home.account.has_subscribed() || slot.home.account.deadline().is_some() {
+                // A timer will load the account again, and finish its work.
                 slot.mark_idle(self.now);
             } else {
                 self.slots.remove(place);

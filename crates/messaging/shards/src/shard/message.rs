@@ -194,6 +194,16 @@ pub(crate) struct ReportCrashedSession(pub(crate) Jid);
 #[rtype(result = "Vec<Jid>")]
 pub(crate) struct ListSessions;
 
+/// Asks a shard that stops for the unfinished work of its accounts.
+#[derive(Debug, Message)]
+#[rtype(result = "Vec<(BareJid, Bytes)>")]
+pub(crate) struct ListHandovers;
+
+/// Gives an account the work that was unfinished when this node stopped.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct RestoreHandover(pub(crate) BareJid, pub(crate) Bytes);
+
 /// Asks a shard for its number of bound sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "usize")]

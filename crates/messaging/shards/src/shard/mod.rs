@@ -23,13 +23,13 @@ mod existence;
 mod failure;
 mod groups;
 mod handlers;
+mod handovers;
 mod loading;
 mod local_homes;
 mod message;
 mod remote;
 mod removal;
 mod results;
-mod room_timers;
 mod sessions;
 mod slot;
 mod slots;
@@ -37,6 +37,7 @@ mod store_jobs;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod work;
 
 use std::collections::HashMap;
@@ -58,10 +59,10 @@ pub(crate) use groups::SetGroups;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
-    CountSessions, FindSessionByJid, HasPendingClusterWork, ListSessions, NodeDown, NodesChanged,
-    PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
-    SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
-    UnbindSession,
+    CountSessions, FindSessionByJid, HasPendingClusterWork, ListHandovers, ListSessions, NodeDown,
+    NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreHandover, RestoreSession,
+    SessionConnected, SessionDetached, SessionMovedAway, SessionMovedHere, ShardStanzaBatch,
+    SubmitStanzas, SuspendSession, UnbindSession,
 };
 use remote::AccountToNodeRouter;
 pub(crate) use removal::AccountRemovalNotifier;
@@ -106,6 +107,7 @@ struct WorkerGaugeValues {
     longest_queue: usize,
     messages: i64,
     backlogged: usize,
+    untaken: usize,
 }
 
 // === impl AccountWorkerActor ===
@@ -138,6 +140,7 @@ impl AccountWorkerActor {
         );
         self.local.retry_confirmations();
         self.local.expire_room_timers();
+        self.local.pass_deadlines();
         for account in std::mem::take(&mut self.local.failed_loads) {
             self.local.resume_account(&account);
         }
@@ -163,6 +166,9 @@ impl AccountWorkerActor {
                 .watched()
                 .map(|it| it.home.account.backlogged_sessions())
                 .sum(),
+            untaken: (self.local.slots.watched())
+                .map(|it| it.home.account.untaken_notifications())
+                .sum(),
         };
         let before = std::mem::replace(&mut self.measured, now);
         let change = |now: usize, before: usize| {
@@ -185,6 +191,7 @@ impl AccountWorkerActor {
             .metrics
             .backlogged
             .add(change(now.backlogged, before.backlogged));
+        (self.local.metrics.untaken_notifications).add(change(now.untaken, before.untaken));
         let most = &self.local.metrics.longest_queue;
         most.change(before.longest_queue, now.longest_queue);
         self.local

@@ -23,7 +23,7 @@ pub(super) struct LoadedAccountTable {
     /// alternates between two.
     last: [Option<AccountSlotIndex>; 2],
     /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
-    /// store or for a slow client, or have no session.
+    /// store or for a slow client, have a deadline, or have no session.
     ///
     /// The others have no queued messages and cannot be unloaded, so they need no check.
     watched: Vec<AccountSlotIndex>,
@@ -97,22 +97,28 @@ impl LoadedAccountTable {
         }
     }
 
-    /// Unloads the accounts that have been idle since before `since`.
+    /// Unloads the accounts that have been idle since before `since`, and have no unfinished work.
     pub(super) fn sweep(&mut self, since: u64) {
+        self.unload_idle(|it| it.idle_since <= since && it.home.account.deadline().is_none());
+    }
+
+    /// Unloads the idle accounts that `may_go` selects.
+    pub(super) fn unload_idle(&mut self, mut may_go: impl FnMut(&LoadedAccount) -> bool) {
         let mut watched = std::mem::take(&mut self.watched);
         watched.retain(|place| {
             let Some(slot) = self.get_mut(*place) else {
                 self.free.push(*place);
                 return false;
             };
-            if slot.is_idle() && slot.idle_since <= since {
+            if slot.is_idle() && may_go(slot) {
                 slot.watched = false;
                 self.remove(*place);
                 return false;
             }
             slot.watched = slot.home.scheduler.is_busy()
                 || slot.home.account.is_idle()
-                || slot.home.account.backlogged_sessions() > 0;
+                || slot.home.account.backlogged_sessions() > 0
+                || slot.home.account.deadline().is_some();
             slot.watched
         });
         watched.shrink_to(watched.len() * 2);

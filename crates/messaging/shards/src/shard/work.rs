@@ -143,7 +143,11 @@ impl WorkerLocalAccounts {
                 .len()
                 .saturating_add(self.env.config.get().idle_accounts)
         {
-            self.slots.sweep(u64::MAX);
+            let abandoned = &self.metrics.abandoned_notifications;
+            self.slots.unload_idle(|it| {
+                abandoned.add(it.home.account.untaken_notifications() as u64);
+                true
+            });
         }
     }
 

@@ -1,4 +1,6 @@
-//! The fixture's MUC/Sub subscriptions: `muc.follower`, `room_service` and `room_position`.
+//! The fixture's MUC/Sub subscriptions: `muc.follower`, `room_service`, `room_position` and `push_badge`.
+
+use std::time::Duration;
 
 use rookery_testkit::Server;
 
@@ -14,9 +16,12 @@ pub(super) async fn add(server: &Server) {
     frank.subscribe(ROOM).await;
     alice.subscribe(ROOM).await;
     frank.post(ROOM, "confirmed").await;
+    frank.enable_push().await;
     frank.log_out().await;
     alice.post(ROOM, "unconfirmed").await;
     alice.log_out().await;
+    // The badge is stored at the second tick after the notification.
+    tokio::time::sleep(Duration::from_secs(3)).await;
 }
 
 /// Checks that delivery to the subscriber continues at the stored position.

@@ -6,8 +6,10 @@ mod archive;
 mod cluster;
 pub(crate) mod device;
 mod keeping;
+mod outages;
 mod phones;
 mod pressure;
+mod push;
 mod revocation;
 mod subscribers;
 

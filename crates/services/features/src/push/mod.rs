@@ -7,17 +7,17 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
+
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
-    IqMethod, IqRequest, SenderRelationToAccount, SupportStatus, SupportedStandard,
-    UndeliveredMessage, UndeliveredMessageHandler,
+    IqMethod, IqRequest, NOTIFICATION_ID_PREFIX, SenderRelationToAccount, SupportStatus,
+    SupportedStandard, UndeliveredMessage, UndeliveredMessageHandler, WakeableDevice,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::payload::mucsub;
-use rookery_stanza::{Condition, Jid, MessageType, StanzaError, StanzaErrorType, StanzaType};
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordUpdate, AccountRecordWrite};
 use rookery_telemetry::{CounterFamily, label};
@@ -32,8 +32,6 @@ use services::{EnabledPushServices, PushDevice, PushPublishOptions, PushServiceA
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
-/// Prefix of notification ids.
-const ID_PREFIX: &str = "push";
 
 /// `[features.push]`: push notifications to offline devices (XEP-0357), sent through the push services that clients
 /// register.
@@ -331,110 +329,82 @@ fn service(payload: &Element) -> Result<Jid, StanzaError> {
     Jid::parse(jid).map_err(|_| Condition::JidMalformed.into())
 }
 
-/// Checks that the options are a submitted `publish-options` form (§5).
+/// Checks that the options are a submitted `publish-options` form (§5). Like ejabberd, accepts one without `FORM_TYPE`.
 fn submitted(form: DataForm) -> Result<Element, StanzaError> {
-    let is_submitted = form.form_type == FormType::Submit && form.kind() == Some(PUBLISH_OPTIONS);
+    let is_submitted =
+        form.form_type == FormType::Submit && form.kind().is_none_or(|it| it == PUBLISH_OPTIONS);
     let text = "the form is not a submitted publish-options form";
     let error = || StanzaError::new(Condition::BadRequest).with_text(text);
     is_submitted.then(|| form.to_element()).ok_or_else(error)
 }
 
-/// Generates the random prefix for the IQ ids of a batch of push notifications, so that nobody can
+/// Generates the IQ id of a push notification, so that nobody can
 /// guess an id and forge the reply.
 fn random_id() -> Result<String, getrandom::Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)?;
-    Ok(format!("{ID_PREFIX}-{:032x}", u128::from_be_bytes(bytes)))
-}
-
-// === impl PushNotifier ===
-
-impl PushNotifier {
-    /// Sends a push notification (XEP-0357 §7) to each of the account's offline devices.
-    /// `summarize` builds the content for a device, or returns `None` to skip it.
-    fn notify(
-        &self,
-        account: AccountView<'_>,
-        summarize: impl Fn(&PushDevice) -> Option<Element>,
-    ) -> Vec<FeatureAction> {
-        let services = account.feature_state.get::<EnabledPushServices>();
-        let due: Vec<_> = (services.into_iter().flat_map(EnabledPushServices::iter))
-            .filter(|(_, device)| device.is_allowed(account) && !device.is_online(account))
-            .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
-            .collect();
-        if due.is_empty() {
-            return Vec::new();
-        }
-        let id = match random_id() {
-            Ok(id) => id,
-            Err(error) => {
-                tracing::error!(%error, "push notification not sent: no random bytes available");
-                return Vec::new();
-            }
-        };
-        let (mut pending, mut orders) = (pending(account.feature_state), Vec::new());
-        for (number, (target, options, summary)) in due.into_iter().enumerate() {
-            let id = format!("{id}-{number}");
-            orders.push(FeatureAction::Send(publish(
-                &id,
-                account.jid,
-                target,
-                options,
-                &summary,
-            )));
-            self.notified.of(PushOutcome::Sent).increment();
-            if pending.track(id, target.clone()) {
-                self.notified.of(PushOutcome::Unanswered).increment();
-            }
-        }
-        orders.push(FeatureAction::UpdateState(
-            FeatureStateUpdate::for_session_data(Some(pending)),
-        ));
-        orders
-    }
+    Ok(format!(
+        "{NOTIFICATION_ID_PREFIX}{:032x}",
+        u128::from_be_bytes(bytes)
+    ))
 }
 
 impl UndeliveredMessageHandler for PushNotifier {
-    /// Sends each offline device one push notification, about the newest message for that device. A
-    /// groupchat message to a full JID is pushed only to that device.
-    fn on_messages_waiting(
+    fn devices<'a>(&self, account: AccountView<'a>) -> Vec<WakeableDevice<'a>> {
+        let services = account.feature_state.get::<EnabledPushServices>();
+        let all = services.into_iter().flat_map(EnabledPushServices::iter);
+        let device = |(target, device): (&PushServiceAddress, &'a PushDevice)| WakeableDevice {
+            key: target.key(),
+            resource: Some(&device.resource),
+            client: device.client,
+        };
+        all.filter(|(_, it)| it.is_allowed(account))
+            .map(device)
+            .collect()
+    }
+
+    fn is_muted(&self, message: &Stanza, account: AccountView<'_>) -> bool {
+        !chat_notifications::allows_push(message, account)
+    }
+
+    /// Sends a push notification (§7) about the newest message.
+    fn wake(
         &self,
+        device: u64,
         messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
-        self.notify(account, |device| {
-            messages.iter().rev().find_map(|message| {
-                let stanza = &mucsub::content(message.stanza);
-                let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
-                    || stanza
-                        .to
-                        .as_ref()
-                        .is_some_and(|to| to.is_bare() || device.has_session(to));
-                let is_due = is_for_device
-                    && MessageClassification::of(message.stanza, SenderOrRecipient::Recipient).push
-                        != PushUrgency::No
-                    && chat_notifications::allows_push(stanza, account);
-                is_due.then(|| {
-                    summary(
-                        UndeliveredMessage { stanza, ..*message },
-                        &self.settings.get().push,
-                    )
-                })
-            })
-        })
+        let services = account.feature_state.get::<EnabledPushServices>();
+        let mut all = services.into_iter().flat_map(EnabledPushServices::iter);
+        let Some((target, device)) = all.find(|(it, _)| it.key() == device) else {
+            return Vec::new();
+        };
+        let Ok(id) = random_id().inspect_err(|error| tracing::error!(%error, "push notification not sent: no random bytes available")) else {
+            return Vec::new();
+        };
+        let summary = messages.last().map_or_else(empty_summary, |message| {
+            let stanza = &mucsub::content(message.stanza);
+            summary(
+                UndeliveredMessage { stanza, ..*message },
+                &self.settings.get().push,
+            )
+        });
+        let request = publish(&id, account.jid, target, &device.options, &summary);
+        self.notified.of(PushOutcome::Sent).increment();
+        let mut pending = pending(account.feature_state);
+        if pending.track(id, target.clone()) {
+            self.notified.of(PushOutcome::Unanswered).increment();
+        }
+        let pending = FeatureStateUpdate::for_session_data(Some(pending));
+        vec![
+            FeatureAction::Send(request),
+            FeatureAction::UpdateState(pending),
+        ]
     }
 
     fn can_wake(&self, device: &Jid, account: AccountView<'_>) -> bool {
         let services = account.feature_state.get::<EnabledPushServices>();
         services.is_some_and(|all| all.iter().any(|(_, it)| it.has_session(device)))
-    }
-
-    /// Wakes a device by push after its session expired without being resumed, so that it logs in and rejoins its
-    /// rooms.
-    fn on_session_expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<FeatureAction> {
-        self.notify(account, |device| {
-            device.has_session(session).then(empty_summary)
-        })
     }
 
     /// Disables a service that replies with a permanent error (§7.1), or that stays unreachable for too long.

@@ -51,6 +51,18 @@ impl PushServiceAddress {
         format!("{}\n{}", self.jid, self.node)
     }
 
+    /// Identifies the service's device, by FNV-1a. Stored records contain it.
+    pub(super) fn key(&self) -> u64 {
+        let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        let name = self
+            .jid
+            .as_str()
+            .bytes()
+            .chain([b'\n'])
+            .chain(self.node.bytes());
+        name.fold(0xcbf2_9ce4_8422_2325, add)
+    }
+
     fn read(name: &str) -> Option<Self> {
         let (jid, node) = name.split_once('\n')?;
         Some(Self {
@@ -146,17 +158,6 @@ impl PushDevice {
         account
             .access
             .allows(self.credential_version, self.client, account.now)
-    }
-
-    /// Whether the device's session is available and connected, so that it needs no push notification.
-    pub(super) fn is_online(&self, account: AccountView<'_>) -> bool {
-        let mut is_online = false;
-        account.sessions.each(&mut |session| {
-            let is_own = self.has_session(session.jid)
-                || (self.client.is_some() && self.client == session.client);
-            is_online |= is_own && session.is_connected && session.presence.is_some();
-        });
-        is_online
     }
 }
 

@@ -77,7 +77,10 @@ impl Room {
                 self.remove_follower(&from.bare(), step);
                 self.destroy_if_empty(from, step);
             }
-            Some(Condition::ResourceConstraint) => self.remove_overloaded_client(from, now, step),
+            Some(Condition::ResourceConstraint) => {
+                self.wake_overloaded_phone(from, stanza, step);
+                self.remove_overloaded_client(from, now, step);
+            }
             Some(condition) if !is_unreachable(condition) => {}
             _ => {
                 self.wake_lost_phone(from, step);

@@ -10,7 +10,7 @@ use rookery_stanza::payload::mucsub;
 use rookery_stanza::{BareJid, Stanza, StanzaType, StoredMessageId};
 use tokio::time::Instant;
 
-use super::{Breach, Checker, StreamId};
+use super::{Breach, Checker, PHONE_DEVICE, StreamId};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::inspect;
@@ -42,9 +42,6 @@ struct TrackedFollower {
     phone: PhoneState,
     /// The messages of others that were sent since the user went offline, each with whether the phone was following.
     sent_while_offline: BTreeMap<u64, bool>,
-    /// The subset of `sent_while_offline` that was sent before a session reported the loss of its connection.
-    may_seem_connected: BTreeSet<u64>,
-    pushed: BTreeSet<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -131,18 +128,18 @@ impl Checker {
                 session
                     .is_some_and(|it| it.jid.bare() == follower.account && it.takes() == Some(true))
             };
-            // Exception: no push notification for a message that the account has refused or could not be loaded for,
-            // or that went to a connected session just before a crash.
+            // Exception: a crash loses the notifications that wait for a confirmation or for their service.
             let is_excused = |number| {
                 let since = self.faults.sent.get(&number).copied();
                 self.faults
-                    .excuse(Breach::PushMissing, &[follower.account.as_str()], since)
-                    || tracked.may_seem_connected.contains(&number)
-                        && self.faults.excuse_by_crash(Breach::PushMissing, number)
+                    .excuse_by_crash_of(Breach::PushMissing, &follower.account, since)
             };
+            let is_pushed = |number| self.pushes.covers(&follower.account, PHONE_DEVICE, number);
             let found = (tracked.find_leak(archive))
                 .or_else(|| tracked.find_loss(archive, readers.iter().any(is_own)))
-                .or_else(|| tracked.find_missing_push(archive, &mut hazards, is_excused));
+                .or_else(|| {
+                    tracked.find_missing_push(archive, &mut hazards, is_pushed, is_excused)
+                });
             violations.extend(found.map(|it| format!("{follower}: {it}")));
             tracked.requests.clear();
             tracked.sent_while_offline.clear();

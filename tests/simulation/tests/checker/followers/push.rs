@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, PresenceType, Stanza, StanzaType, StoredMessageId}
 use super::{Checker, Follower, MembershipChange, StreamId, TrackedFollower};
 use crate::hazard::Hazard;
 use crate::inspect;
+use crate::node::followed_rooms;
 
 /// The resource that has registered for push, in each account.
 pub(crate) const PHONE: &str = "one";
@@ -52,12 +53,13 @@ impl TrackedFollower {
         &self,
         archive: &[(StoredMessageId, u64)],
         hazards: &mut Vec<Hazard>,
+        is_pushed: impl Fn(u64) -> bool,
         is_excused: impl Fn(u64) -> bool,
     ) -> Option<String> {
         let subscription = self.subscriptions.last().filter(|it| it.is_current());
         let mut is_woken = false;
         for (row, number) in archive.iter().rev() {
-            is_woken |= self.pushed.contains(number);
+            is_woken |= is_pushed(*number);
             let hazard = match self.sent_while_offline.get(number) {
                 Some(_) if subscription.is_some_and(|it| it.covers(*row, *number)) => {
                     Hazard::SubscriberWoken
@@ -129,7 +131,6 @@ impl Checker {
 
     /// Records a message to a follower's room.
     pub(crate) fn sends_to_follower(&mut self, follower: &Follower, number: u64, is_offline: bool) {
-        let is_attended = self.is_attended(&follower.account);
         let tracked = self.followers.of(follower);
         if let PhoneState::Left(first) = &mut tracked.phone {
             first.get_or_insert(number);
@@ -137,9 +138,6 @@ impl Checker {
         if is_offline {
             let is_following = matches!(tracked.phone, PhoneState::Following(_));
             tracked.sent_while_offline.insert(number, is_following);
-            tracked
-                .may_seem_connected
-                .extend(is_attended.then_some(number));
         }
     }
 
@@ -151,7 +149,7 @@ impl Checker {
     }
 
     /// Checks a message for which an account's phone gets a push notification.
-    pub(crate) fn phone_woken(&mut self, account: &BareJid, message: &Stanza) {
+    pub(in crate::checker) fn phone_woken(&mut self, account: &BareJid, message: &Stanza) {
         let (Some(number), Some(from), Some(to)) = (
             inspect::numbered(message, "said"),
             &message.from,
@@ -159,14 +157,12 @@ impl Checker {
         ) else {
             return;
         };
-        if message.is_error() {
+        if message.is_error() || !followed_rooms().contains(&from.bare()) {
             return;
         }
-        self.log_event(|| format!("   {to} gets a push for said{number}"));
         let (room, account) = (from.bare(), account.clone());
         let follower = Follower { room, account };
         let tracked = self.followers.of(&follower);
-        tracked.pushed.insert(number);
         if to.is_bare() {
             tracked.pushed_to_subscriber.insert(number);
         } else if matches!(tracked.phone, PhoneState::Left(Some(first)) if first <= number) {

@@ -222,7 +222,10 @@ fn deliveries(
                     }
                     copied => UndeliveredStanzaRecovery::Copy(copied),
                 },
-                (None, false) => UndeliveredStanzaRecovery::unstored(delivery.digest),
+                (None, false) => delivery.occupant.map(row).map_or(
+                    UndeliveredStanzaRecovery::unstored(delivery.digest),
+                    UndeliveredStanzaRecovery::Occupant,
+                ),
             },
             since: delivery.age.map(|age| instant_before(now, age)),
         })

@@ -218,13 +218,15 @@ impl PeerMessageEncoder {
                 UndeliveredStanzaRecovery::RepeatedCopy(copied) => Some(row(copied)),
                 UndeliveredStanzaRecovery::Session
                 | UndeliveredStanzaRecovery::Unstored(_)
-                | UndeliveredStanzaRecovery::Log(_) => None,
+                | UndeliveredStanzaRecovery::Log(_)
+                | UndeliveredStanzaRecovery::Occupant(_) => None,
             },
             repeated: matches!(
                 delivery.recovery,
                 UndeliveredStanzaRecovery::RepeatedCopy(_)
             ),
             digest: delivery.recovery.digest(),
+            occupant: delivery.recovery.occupant_position().map(row),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {

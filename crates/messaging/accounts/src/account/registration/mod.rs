@@ -6,7 +6,6 @@
 //!
 //! `record` defines the format, with golden bytes; `session` converts a session to and from it.
 
-mod moving;
 mod record;
 mod session;
 
@@ -20,7 +19,12 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
 use super::{Account, AccountExistence, AccountInputContext};
-use record::{AccountSessionRecord, FeatureStateRecord, LegacyAccountRecord};
+pub(super) use record::{
+    AccountSessionRecord, BacklogRecord, DeferredPushRecord, MessageLogIdRecord,
+    UnstoredMessageRecord,
+};
+use record::{FeatureStateRecord, LegacyAccountRecord};
+pub(super) use session::stanza;
 
 /// Decodes the legacy record in which earlier versions saved all sessions of an account.
 pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, StoreError> {
@@ -48,21 +52,20 @@ impl Account {
     /// confirmed.
     pub fn serialize_session(&self, id: SessionId) -> Option<(Bytes, Vec<StoredMessageId>)> {
         let session = self.sessions.get(id)?;
-        let mut message = session::write(session, &self.feature_state, self.pushes);
-        message.last_unavailable = self.last_unavailable;
-        message.room_positions = self.saved_room_positions(id);
-        message.room_confirmations = self.saved_room_confirmations(session);
-        message.deferred_pushes = session::write_pushes(self.saved_pushes(session));
-        message.move_confirmations = self.confirmed_during_moves().map(Into::into).collect();
-        let state = message.to_record();
-        Some((
-            state.into(),
-            session
-                .unconfirmed
-                .iter()
-                .chain(self.unconfirmed_room_messages(id))
-                .collect(),
-        ))
+        let mut message = session::write(session, &self.feature_state, self.iq_ids.0);
+        session.inbox.write(&mut message);
+        self.contacts.write(&mut message);
+        let may_be_writing = session.suspended || self.records.deadline().is_some();
+        self.rooms.write(id, may_be_writing, &mut message);
+        let connected = (!session.is_detached()).then_some(&session.key.jid);
+        self.push.write(connected, &mut message);
+        message.move_confirmations = self
+            .sessions
+            .confirmed_during_moves()
+            .map(Into::into)
+            .collect();
+        let unconfirmed = session.sent_rows().chain(self.rooms.unconfirmed(id));
+        Some((message.to_record().into(), unconfirmed.collect()))
     }
 
     /// Whether deliveries to a session are paused because it is moving to another node.
@@ -103,50 +106,27 @@ impl Account {
                 confirmed: mut some,
                 is_suspended,
             } = registration;
-            self.register_room_messages(key.id, &mut unconfirmed);
-            self.confirm_room_messages(key.id, &mut some, step);
-            confirmed.extend(&some);
             registered.push(key.id);
+            self.rooms.register(key.id, &mut unconfirmed);
             if self.sessions.get(key.id).is_none() {
                 confirmed.extend(self.add_registered(key.clone(), &state, cx, step));
             }
+            self.note_confirmed(key.id, &some, cx);
+            self.rooms.confirm(key.id, &mut some, step);
+            self.offline().register(key.id, unconfirmed, &some);
+            confirmed.extend(some);
             if let Some(session) = self.sessions.get_mut(key.id) {
-                for row in unconfirmed {
-                    session.unconfirmed.add(row);
-                }
                 session.has_moved |= session.suspended && !session.detached;
                 session.suspended = is_suspended;
-            }
-            let session = self.sessions.get_mut(key.id);
-            if let Some(backlog) = session.and_then(|it| it.backlog.as_mut()) {
-                // The state can be older than these deliveries.
-                for row in &some {
-                    backlog.routed_rows.remove(row);
-                }
             }
         }
         if !was_online && !self.sessions.is_empty() {
             step.next_effects().push(AccountEffect::Online(true));
         }
         self.close_revoked(cx.now, step.next_effects());
-        self.start_rooms_timer(step);
-        self.owed.rescan(!was_online, &self.sessions, &confirmed);
-        if !self.owed.has_unclaimed {
-            self.clear_ahead();
-        }
-        for id in registered {
-            if let Some(session) = self
-                .sessions
-                .get_mut(id)
-                .filter(|_| self.owed.has_unclaimed)
-            {
-                session.restart_scan();
-            }
-        }
-        confirmed.retain(|row| !self.mark_confirmed_in_backlogs(*row));
-        if !confirmed.is_empty() {
-            step.next_effects().push(AccountEffect::Confirm(confirmed));
-        }
+        self.rooms.start_timer(step);
+        self.offline()
+            .finish_registration(!was_online, &registered, confirmed, step);
     }
 
     /// Adds a session that was bound before this node took over the account. Closes the session if the account no
@@ -203,12 +183,13 @@ impl Account {
         let (id, mut message) = (key.id, AccountSessionRecord::from_record(state)?);
         let corrupt =
             |error| StoreError::Corrupt(format!("{}: {error}", AccountSessionRecord::NAME));
-        self.pushes = self.pushes.max(message.pushes);
-        self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
+        self.iq_ids.0 = self.iq_ids.0.max(message.pushes);
+        self.contacts.restore(&message);
+        self.rooms.restore(id, &message);
+        self.push.restore(&mut message);
         let confirmed = std::mem::take(&mut message.move_confirmations);
         let of_account = std::mem::take(&mut message.of_account);
-        self.restore_room_positions(id, std::mem::take(&mut message.room_positions));
-        self.restore_room_confirmations(&message.room_confirmations);
+
         let presence = message.presence.take();
         let presence = presence.as_ref().map(session::presence).transpose();
         let presence = presence.map_err(corrupt)?;

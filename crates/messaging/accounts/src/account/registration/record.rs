@@ -7,170 +7,178 @@ use rookery_extension::{FeatureStateMap, SerializedSessionData};
 use rookery_stanza::StoredMessageId;
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
+use crate::account::push::PushRuleRecord;
+
 /// All sessions of an account in one record, as earlier server versions saved them when a single node stopped.
 ///
 /// Those versions wrote more fields, which are ignored because their data is reloaded from the store.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct LegacyAccountRecord {
+pub(in crate::account) struct LegacyAccountRecord {
     /// The account's sessions, in the order in which they were bound.
     #[prost(message, repeated, tag = "2")]
-    pub(super) sessions: Vec<AccountSessionRecord>,
+    pub(in crate::account) sessions: Vec<AccountSessionRecord>,
     #[prost(message, repeated, tag = "7")]
-    pub(super) kept: Vec<FeatureStateRecord>,
+    pub(in crate::account) kept: Vec<FeatureStateRecord>,
 }
 
 /// The serialised state that an account keeps for one session, such as its presence. Survives a change of node.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AccountSessionRecord {
+pub(in crate::account) struct AccountSessionRecord {
     /// The session's full JID. Set only inside a [`LegacyAccountRecord`].
     #[prost(string, tag = "1")]
-    pub(super) jid: String,
+    pub(in crate::account) jid: String,
     /// The session's id. Set only inside a [`LegacyAccountRecord`].
     #[prost(fixed64, tag = "2")]
-    pub(super) id: u64,
+    pub(in crate::account) id: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
-    pub(super) client: Option<Vec<u8>>,
+    pub(in crate::account) client: Option<Vec<u8>>,
     #[prost(bool, tag = "4")]
-    pub(super) interested: bool,
+    pub(in crate::account) interested: bool,
     #[prost(message, optional, tag = "5")]
-    pub(super) presence: Option<PresenceRecord>,
+    pub(in crate::account) presence: Option<PresenceRecord>,
     #[prost(sint32, tag = "6")]
-    pub(super) highest: i32,
+    pub(in crate::account) highest: i32,
     #[prost(string, repeated, tag = "8")]
-    pub(super) shared: Vec<String>,
+    pub(in crate::account) shared: Vec<String>,
     #[prost(bool, tag = "10")]
-    pub(super) detached: bool,
+    pub(in crate::account) detached: bool,
     #[prost(string, repeated, tag = "11")]
-    pub(super) topics: Vec<String>,
+    pub(in crate::account) topics: Vec<String>,
     #[prost(message, repeated, tag = "12")]
-    pub(super) questions: Vec<PendingIqQueryRecord>,
+    pub(in crate::account) questions: Vec<PendingIqQueryRecord>,
     #[prost(message, repeated, tag = "13")]
-    pub(super) kept: Vec<FeatureStateRecord>,
+    pub(in crate::account) kept: Vec<FeatureStateRecord>,
     /// The messages that the client has not confirmed. Set only inside a [`LegacyAccountRecord`].
     #[prost(message, repeated, tag = "14")]
-    pub(super) unconfirmed: Vec<MessageLogIdRecord>,
+    pub(in crate::account) unconfirmed: Vec<MessageLogIdRecord>,
     /// The session's backlog. Absent unless the session has yet to catch up with the message log.
     #[prost(message, optional, tag = "15")]
-    pub(super) backlog: Option<BacklogRecord>,
+    pub(in crate::account) backlog: Option<BacklogRecord>,
     /// Whether the session's client is inactive (XEP-0352).
     #[prost(bool, tag = "16")]
-    pub(super) inactive: bool,
+    pub(in crate::account) inactive: bool,
     /// State that features (XEP implementations) keep in memory for the whole account, and that
     /// cannot be reloaded from the store.
     #[prost(message, repeated, tag = "17")]
-    pub(super) of_account: Vec<FeatureStateRecord>,
+    pub(in crate::account) of_account: Vec<FeatureStateRecord>,
     /// The number of roster pushes that the account has sent, from which push ids are made.
     #[prost(uint64, tag = "18")]
-    pub(super) pushes: u64,
+    pub(in crate::account) pushes: u64,
     /// The id of the newest entry in the message log when the session was bound.
     #[prost(message, optional, tag = "19")]
-    pub(super) after: Option<MessageLogIdRecord>,
+    pub(in crate::account) after: Option<MessageLogIdRecord>,
     /// When the account's last resource became unavailable, in unix milliseconds.
     #[prost(uint64, optional, tag = "20")]
-    pub(super) last_unavailable: Option<u64>,
+    pub(in crate::account) last_unavailable: Option<u64>,
     #[prost(fixed64, optional, tag = "21")]
-    pub(super) credential_version: Option<u64>,
+    pub(in crate::account) credential_version: Option<u64>,
     #[prost(uint64, optional, tag = "22")]
-    pub(super) detached_at: Option<u64>,
+    pub(in crate::account) detached_at: Option<u64>,
     /// Whether the server has opened the session itself, so that it needs no credential version.
     #[prost(bool, tag = "23")]
-    pub(super) is_internal: bool,
+    pub(in crate::account) is_internal: bool,
     #[prost(fixed64, tag = "24")]
-    pub(super) groups_version: u64,
+    pub(in crate::account) groups_version: u64,
     /// The sort key of the last message that the session was sent, by the key of a subscribed room.
     #[prost(btree_map = "fixed64, uint64", tag = "25")]
-    pub(super) room_positions: BTreeMap<u64, u64>,
+    pub(in crate::account) room_positions: BTreeMap<u64, u64>,
     /// The account's positions that are not stored yet, by the key of a subscribed room.
     #[prost(btree_map = "fixed64, uint64", tag = "26")]
-    pub(super) room_confirmations: BTreeMap<u64, u64>,
+    pub(in crate::account) room_confirmations: BTreeMap<u64, u64>,
     /// The room messages that need a push notification if the session turns out to be disconnected.
+    /// Only release 0.2.0 needs them, because it does not know `push`.
     #[prost(message, repeated, tag = "27")]
-    pub(super) deferred_pushes: Vec<DeferredPushRecord>,
+    pub(in crate::account) deferred_pushes: Vec<DeferredPushRecord>,
     #[prost(bool, tag = "28")]
-    pub(super) has_moved: bool,
+    pub(in crate::account) has_moved: bool,
     #[prost(bool, tag = "29")]
-    pub(super) is_ahead: bool,
+    pub(in crate::account) is_ahead: bool,
     /// The messages in the backlogs of the account's moving sessions that were confirmed after the move began.
     #[prost(message, repeated, tag = "30")]
-    pub(super) move_confirmations: Vec<MessageLogIdRecord>,
+    pub(in crate::account) move_confirmations: Vec<MessageLogIdRecord>,
+    #[prost(message, optional, tag = "31")]
+    pub(in crate::account) push: Option<PushRuleRecord>,
+    /// The room messages that the session got as an occupant, and whose updates have yet to come.
+    #[prost(message, repeated, tag = "32")]
+    pub(in crate::account) occupant_messages: Vec<MessageLogIdRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeferredPushRecord {
+pub(in crate::account) struct DeferredPushRecord {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) xml: Vec<u8>,
+    pub(in crate::account) xml: Vec<u8>,
     #[prost(string, optional, tag = "2")]
-    pub(super) nick: Option<String>,
+    pub(in crate::account) nick: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PresenceRecord {
+pub(in crate::account) struct PresenceRecord {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) xml: Vec<u8>,
+    pub(in crate::account) xml: Vec<u8>,
     #[prost(sint32, tag = "2")]
-    pub(super) priority: i32,
+    pub(in crate::account) priority: i32,
     // Tag 3 is reserved: earlier versions write it.
     #[prost(uint64, optional, tag = "4")]
-    pub(super) sent_at: Option<u64>,
+    pub(in crate::account) sent_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PendingIqQueryRecord {
+pub(in crate::account) struct PendingIqQueryRecord {
     #[prost(string, tag = "1")]
-    pub(super) id: String,
+    pub(in crate::account) id: String,
     #[prost(string, tag = "2")]
-    pub(super) tag: String,
+    pub(in crate::account) tag: String,
 }
 
 /// The serialised backlog of a session: the messages that it has yet to receive.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct BacklogRecord {
+pub(in crate::account) struct BacklogRecord {
     /// Ids of the stored messages that are queued for this session and that none of the account's clients has received.
     /// The field `had` lists the queued ones that another client has received.
     #[prost(message, repeated, tag = "2")]
-    pub(super) own: Vec<MessageLogIdRecord>,
+    pub(in crate::account) own: Vec<MessageLogIdRecord>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) had: Vec<MessageLogIdRecord>,
+    pub(in crate::account) had: Vec<MessageLogIdRecord>,
     /// Messages that are not in the message log, in order. They are delivered after the stored messages before them.
     #[prost(message, repeated, tag = "4")]
-    pub(super) unlogged: Vec<UnstoredMessageRecord>,
+    pub(in crate::account) unlogged: Vec<UnstoredMessageRecord>,
     /// Ids of messages that a client has confirmed, and that stay unconfirmed in the log for another session's backlog.
     #[prost(message, repeated, tag = "5")]
-    pub(super) confirmed: Vec<MessageLogIdRecord>,
+    pub(in crate::account) confirmed: Vec<MessageLogIdRecord>,
     /// The end of the page that the client must confirm before it gets the next.
     #[prost(message, optional, tag = "6")]
-    pub(super) last_delivered: Option<MessageLogIdRecord>,
+    pub(in crate::account) last_delivered: Option<MessageLogIdRecord>,
 }
 
 /// A serialised message that is queued for a session but is not in the message log. To preserve the
 /// order, the record has the id of the stored message that must be delivered after it.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct UnstoredMessageRecord {
+pub(in crate::account) struct UnstoredMessageRecord {
     #[prost(message, optional, tag = "1")]
-    pub(super) before: Option<MessageLogIdRecord>,
+    pub(in crate::account) before: Option<MessageLogIdRecord>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) xml: Vec<u8>,
+    pub(in crate::account) xml: Vec<u8>,
     #[prost(fixed64, optional, tag = "3")]
-    pub(super) digest: Option<u64>,
+    pub(in crate::account) digest: Option<u64>,
 }
 
 /// The id of an entry in the message log, as two 64-bit halves: a sort key, and a salt that keeps ids unique.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct MessageLogIdRecord {
+pub(in crate::account) struct MessageLogIdRecord {
     #[prost(uint64, tag = "1")]
-    pub(super) order: u64,
+    pub(in crate::account) order: u64,
     #[prost(fixed64, tag = "2")]
-    pub(super) salt: u64,
+    pub(in crate::account) salt: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct FeatureStateRecord {
+pub(in crate::account) struct FeatureStateRecord {
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub(in crate::account) name: String,
     #[prost(bool, tag = "2")]
-    pub(super) needed: bool,
+    pub(in crate::account) needed: bool,
     #[prost(bytes = "vec", tag = "3")]
-    pub(super) record: Vec<u8>,
+    pub(in crate::account) record: Vec<u8>,
 }
 
 // === impl AccountSessionRecord ===
@@ -224,7 +232,7 @@ impl From<MessageLogIdRecord> for StoredMessageId {
 
 impl FeatureStateRecord {
     /// Serialises the feature state that is not in the store.
-    pub(super) fn all(kept: &FeatureStateMap) -> Vec<Self> {
+    pub(in crate::account) fn all(kept: &FeatureStateMap) -> Vec<Self> {
         let written = kept.serialize_session_data().into_iter();
         let message = |it: SerializedSessionData| Self {
             name: it.name,
@@ -234,7 +242,7 @@ impl FeatureStateRecord {
         written.map(message).collect()
     }
 
-    pub(super) fn read_all(kept: Vec<Self>) -> Vec<SerializedSessionData> {
+    pub(in crate::account) fn read_all(kept: Vec<Self>) -> Vec<SerializedSessionData> {
         let written = |it: Self| SerializedSessionData {
             name: it.name,
             required: it.needed,
@@ -320,6 +328,8 @@ mod tests {
             has_moved: false,
             is_ahead: false,
             move_confirmations: Vec::new(),
+            push: None,
+            occupant_messages: Vec::new(),
             is_internal: false,
         }
     }

@@ -3,20 +3,17 @@
 use std::borrow::Cow;
 
 use rookery_delivery::SessionKey;
-use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_extension::FeatureStateMap;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{ClientId, Jid, Stanza, StoredMessageId};
+use rookery_stanza::{ClientId, Jid, Stanza};
 use rookery_storage::record::RecordDecodeError;
 
 use super::record::{
-    AccountSessionRecord, BacklogRecord, DeferredPushRecord, FeatureStateRecord,
-    MessageLogIdRecord, PendingIqQueryRecord, PresenceRecord, UnstoredMessageRecord,
+    AccountSessionRecord, FeatureStateRecord, PendingIqQueryRecord, PresenceRecord,
 };
 use crate::account::durable;
-use crate::account::rooms::DeferredPush;
+use crate::account::offline::Inbox;
 use crate::account::session::AccountSession;
-use crate::account::session_state::{SessionBacklog, UnstoredMessageQueue};
 
 /// Serialises the state of a session, such as its presence, which the client does not resend when the account moves to
 /// another node. `of_account` is the account's feature state.
@@ -32,8 +29,6 @@ pub(super) fn write(
         tag: tag.clone(),
     };
     AccountSessionRecord {
-        jid: String::new(),
-        id: 0,
         client: session.client.map(|client| client.bytes().to_vec()),
         interested: session.interested,
         groups_version: session.groups_version,
@@ -57,30 +52,23 @@ pub(super) fn write(
             .collect(),
         questions: questions.map(question).collect(),
         kept: dialogue.map_or_else(Vec::new, |it| FeatureStateRecord::all(&it.feature_state)),
-        unconfirmed: Vec::new(),
-        backlog: session.backlog.as_deref().map(write_backlog),
         of_account: FeatureStateRecord::all(of_account),
         pushes,
-        after: session.after.map(MessageLogIdRecord::from),
-        last_unavailable: None,
-        room_positions: [].into(),
-        deferred_pushes: Vec::new(),
-        room_confirmations: [].into(),
         credential_version: session.credential_version,
         detached_at: session.detached_at,
         has_moved: session.has_moved || (session.suspended && !session.detached),
-        is_ahead: session.is_ahead,
-        move_confirmations: Vec::new(),
         is_internal: session.credential_version.is_none(),
+        ..AccountSessionRecord::default()
     }
 }
 
 /// Restores a session, and returns it with its still serialised feature state.
 pub(super) fn read(
     key: SessionKey,
-    message: AccountSessionRecord,
+    mut message: AccountSessionRecord,
 ) -> Result<(AccountSession, Vec<FeatureStateRecord>), RecordDecodeError> {
     let mut session = AccountSession::new(key);
+    session.inbox = Inbox::take_from(&mut message)?;
     session.client = client(message.client)?;
     session.interested = message.interested;
     session.groups_version = message.groups_version;
@@ -90,9 +78,7 @@ pub(super) fn read(
     session.detached = message.detached;
     session.detached_at = message.detached_at;
     session.has_moved = message.has_moved;
-    session.is_ahead = message.is_ahead;
     session.credential_version = message.credential_version;
-    session.after = message.after.map(StoredMessageId::from);
     if message.inactive {
         session.client_state = ClientState::Inactive;
         session.attention.reports_state = true;
@@ -105,12 +91,7 @@ pub(super) fn read(
             .features()
             .record_query(question.id.into(), question.tag);
     }
-    for DeferredPushRecord { xml, nick } in message.deferred_pushes {
-        let message = stanza(xml)?;
-        session.deferred_pushes.add(DeferredPush { message, nick });
-    }
-    let backlog = message.backlog.map(read_backlog).transpose()?;
-    session.backlog = backlog.map(Box::new);
+
     Ok((session, message.kept))
 }
 
@@ -125,76 +106,11 @@ pub(super) fn presence(
     ))
 }
 
-pub(super) fn write_pushes(pushes: Vec<DeferredPush>) -> Vec<DeferredPushRecord> {
-    let record = |push: DeferredPush| DeferredPushRecord {
-        xml: durable::write(&push.message),
-        nick: push.nick,
-    };
-    pushes.into_iter().map(record).collect()
-}
-
-fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
-    let own = |wanted: bool| {
-        let own = backlog
-            .routed_rows
-            .iter()
-            .filter(move |(_, had)| **had == wanted);
-        own.map(|(row, _)| MessageLogIdRecord::from(*row)).collect()
-    };
-    BacklogRecord {
-        own: own(false),
-        had: own(true),
-        last_delivered: backlog.last_delivered.map(Into::into),
-        confirmed: backlog.confirmed.iter().copied().map(Into::into).collect(),
-        unlogged: backlog
-            .unlogged
-            .iter()
-            .map(|(before, message)| write_unlogged(*before, message))
-            .collect(),
-    }
-}
-
-fn write_unlogged(
-    before: Option<StoredMessageId>,
-    message: &SessionDelivery,
-) -> UnstoredMessageRecord {
-    UnstoredMessageRecord {
-        before: before.map(MessageLogIdRecord::from),
-        xml: durable::write(&message.stanza),
-        digest: message.recovery.digest(),
-    }
-}
-
-/// Restores a session's backlog, which then rereads the message log from the start.
-fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordDecodeError> {
-    let own = message.own.into_iter().map(|row| (row.into(), false));
-    let had = message.had.into_iter().map(|row| (row.into(), true));
-    let unlogged = message.unlogged.into_iter().map(read_unlogged);
-    let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
-    Ok(SessionBacklog {
-        routed_rows: own.chain(had).collect(),
-        last_delivered: message.last_delivered.map(Into::into),
-        confirmed: message.confirmed.into_iter().map(Into::into).collect(),
-        unlogged: UnstoredMessageQueue::of(unlogged.into_iter()),
-        ..SessionBacklog::default()
-    })
-}
-
-fn read_unlogged(
-    message: UnstoredMessageRecord,
-) -> Result<(Option<StoredMessageId>, SessionDelivery), RecordDecodeError> {
-    let delivery = SessionDelivery {
-        recovery: UndeliveredStanzaRecovery::unstored(message.digest),
-        ..stanza(message.xml)?.into()
-    };
-    Ok((message.before.map(StoredMessageId::from), delivery))
-}
-
 pub(super) fn address(jid: &str) -> Result<Jid, RecordDecodeError> {
     Jid::parse(jid).map_err(|_| RecordDecodeError::Field("invalid JID"))
 }
 
-fn stanza(xml: Vec<u8>) -> Result<Stanza, RecordDecodeError> {
+pub(in crate::account) fn stanza(xml: Vec<u8>) -> Result<Stanza, RecordDecodeError> {
     durable::read(xml).map_err(|_| RecordDecodeError::Field("invalid stanza"))
 }
 

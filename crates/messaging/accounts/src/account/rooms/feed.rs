@@ -2,30 +2,32 @@
 
 use rookery_archive::followers::{UnreadPage, UnreadQuery, room_key};
 use rookery_delivery::{SessionDelivery, SessionId, UndeliveredStanzaRecovery};
-use rookery_extension::RoomServices;
+use rookery_extension::{AccountView, RoomServices, RosterView};
 use rookery_stanza::payload::mucsub::EventNode;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Stanza, StoredMessageId, ns};
+use rookery_stanza::{BareJid, Stanza, StoredMessageId, ns};
 
-use super::ReceivedUpdate;
+use super::RoomSubscriptions;
 use super::positions::{ReadState, SessionFeed};
+use crate::account::AccountInputContext;
 use crate::account::effect::{
     AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
+use crate::account::profile::{Profile, add_delay_stamp, hidden_from, still_passes_filters};
 use crate::account::session::AccountSession;
-use crate::account::{Account, AccountInputContext};
+use crate::account::sessions::AccountSessions;
 
 /// A message of a room's log.
-pub(super) struct LoggedMessage {
-    pub(super) row: StoredMessageId,
+pub(in crate::account) struct LoggedMessage {
+    pub(in crate::account) row: StoredMessageId,
     /// `None` if its node is not subscribed, or its sender is blocked.
-    pub(super) stanza: Option<Stanza>,
+    pub(in crate::account) stanza: Option<Stanza>,
     /// The time for the delay stamp, if the message is late.
     received: Option<u64>,
 }
 
 impl LoggedMessage {
-    pub(super) fn of(message: &Stanza, is_wanted: bool) -> Option<Self> {
+    pub(in crate::account) fn of(message: &Stanza, is_wanted: bool) -> Option<Self> {
         Some(Self {
             row: StanzaId::row_of_room(message)?,
             stanza: is_wanted.then(|| message.clone()),
@@ -42,40 +44,37 @@ const LIVE_MS: u64 = 1000;
 const NO_SESSION: SessionId = SessionId(u64::MAX);
 
 /// A detached session is not fed, so that it holds no copies.
-pub(super) fn can_be_fed(session: &AccountSession) -> bool {
+pub(in crate::account) fn can_be_fed(session: &AccountSession) -> bool {
     session.takes_messages() && !session.is_detached() && !session.is_held() && !session.suspended
 }
 
-impl Account {
-    pub(super) fn feed_of(&mut self, session: SessionId) -> &mut SessionFeed {
-        self.rooms.get_or_insert_default().feed(session)
+/// The subscriptions together with what they need from the rest of the account.
+pub(in crate::account) struct RoomFeeds<'a> {
+    pub(in crate::account) rooms: &'a mut RoomSubscriptions,
+    pub(in crate::account) sessions: &'a mut AccountSessions,
+    pub(in crate::account) profile: Profile<'a>,
+    pub(in crate::account) roster: &'a dyn RosterView,
+}
+
+impl RoomFeeds<'_> {
+    fn view(&self, cx: &AccountInputContext<'_>) -> AccountView<'_> {
+        self.profile.view(self.roster, self.sessions, cx)
     }
 
-    /// Notes a message for these sessions, if it is from a room that they are in. They need no wrapper of it.
-    pub(in crate::account) fn note_room_message(
-        &mut self,
-        sessions: &[SessionId],
-        message: &Stanza,
-    ) {
-        if let Some(rooms) = &mut self.rooms
-            && let Some((row, from)) = StanzaId::row_of_room(message).zip(message.from.as_ref())
-        {
-            for id in sessions {
-                rooms.add_as_occupant(*id, room_key(&from.bare()), row.order());
-            }
-        }
+    fn feed_of(&mut self, session: SessionId) -> &mut SessionFeed {
+        self.rooms.0.get_or_insert_default().feed(session)
     }
 
     /// Gives the messages that follow the sort key `previous` to each session that has all earlier ones.
-    pub(super) fn feed_live(
+    pub(in crate::account) fn feed_live(
         &mut self,
-        update: &ReceivedUpdate,
+        jid: &BareJid,
         previous: u64,
         messages: &[LoggedMessage],
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let (room, window) = (room_key(&update.room), cx.env.config.get().room_window());
+        let (room, window) = (room_key(jid), cx.env.config.get().room_window());
         let sessions: Vec<_> = self
             .sessions
             .iter()
@@ -85,7 +84,7 @@ impl Account {
             return;
         };
         for (id, is_fed) in sessions {
-            let rooms = self.rooms.get_or_insert_default();
+            let rooms = self.rooms.0.get_or_insert_default();
 
             let Some(sent) = rooms.sent(id, room).filter(|it| *it < last) else {
                 continue;
@@ -94,13 +93,13 @@ impl Account {
             let new = || messages.iter().filter(|it| it.row.order() > sent);
             if sent >= previous && new().all(|it| feed.has_as_occupant(room, it.row.order())) {
                 feed.advance(room, last);
-                self.start_rooms_timer(step);
+                self.rooms.settle(id, room, step);
             } else if sent >= previous && is_fed && !feed.unconfirmed.fills(window) {
                 for message in new() {
                     self.feed(id, room, message, cx, step);
                 }
             } else {
-                feed.fall_behind(&update.room);
+                feed.fall_behind(jid);
             }
         }
     }
@@ -116,16 +115,19 @@ impl Account {
         let row = message.row;
         let has_it = self.feed_of(id).has_as_occupant(room, row.order());
         let stanza = message.stanza.as_ref().filter(|_| !has_it);
-        let Some(stanza) = stanza.filter(|it| !self.hidden_from(it, cx).contains(&id)) else {
+        let Some(stanza) =
+            stanza.filter(|it| !hidden_from(it, self.sessions, self.view(cx), cx).contains(&id))
+        else {
             self.feed_of(id).advance(room, row.order());
-            return self.start_rooms_timer(step);
+            return self.rooms.settle(id, room, step);
         };
-        let mut stanza = EventNode::of_message(stanza).wrap(stanza, &row.to_string(), &self.jid);
-        if self.is_archived(cx) {
-            StanzaId::add(&mut stanza, row, &self.jid);
+        let mut stanza =
+            EventNode::of_message(stanza).wrap(stanza, &row.to_string(), self.profile.jid);
+        if self.profile.is_archived(cx) {
+            StanzaId::add(&mut stanza, row, self.profile.jid);
         }
         if let Some(received) = message.received {
-            self.add_delay_stamp(&mut stanza, received);
+            add_delay_stamp(self.profile.jid, &mut stanza, received);
         }
         let position = StoredMessageId::of_room_position(room, row.order());
         self.feed_of(id).add(position, stanza.size());
@@ -149,6 +151,7 @@ impl Account {
     ) {
         let Some(rooms) = self
             .rooms
+            .0
             .as_mut()
             .filter(|it| it.read_state == ReadState::Idle)
         else {
@@ -176,7 +179,7 @@ impl Account {
         }
         if let Some(id) = due
             && let Some(feed) = rooms.feeds.get(&id)
-            && let Some(RoomServices(domains)) = self.feature_state.get()
+            && let Some(RoomServices(domains)) = self.profile.feature_state.get()
         {
             let query = UnreadQuery {
                 domains: domains.clone(),
@@ -198,11 +201,11 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let rooms = self.rooms.get_or_insert_default();
+        let rooms = self.rooms.0.get_or_insert_default();
         let (ReadState::Reading(id), Some(page)) = (std::mem::take(&mut rooms.read_state), page)
         else {
             rooms.read_state = ReadState::Paused;
-            return self.start_rooms_timer(step);
+            return self.rooms.start_timer(step);
         };
         if let Some(session) = self.sessions.get(id) {
             let is_fed = can_be_fed(session);
@@ -220,9 +223,10 @@ impl Account {
                 }
                 let stanza = subscription
                     .message(row)
-                    .map(|it| it.with_to(self.jid.to_jid()));
+                    .map(|it| it.with_to(self.profile.jid.to_jid()));
                 let is_wanted = |it: &Stanza| {
-                    !it.has("retracted", ns::RETRACTION) && self.still_passes_filters(it, cx)
+                    !it.has("retracted", ns::RETRACTION)
+                        && still_passes_filters(it, self.view(cx), cx)
                 };
                 let message = LoggedMessage {
                     row: row.id,
@@ -231,11 +235,11 @@ impl Account {
                 };
                 self.feed(id, room_key(&subscription.room), &message, cx, step);
             }
-            self.write_exempt_records(outdated, step);
+            step.write_records(self.profile.jid, outdated);
         } else if id == NO_SESSION {
             let outdated = rooms.apply(id, page);
-            self.write_exempt_records(outdated, step);
-            self.store_room_positions(step);
+            step.write_records(self.profile.jid, outdated);
+            step.write_records(self.profile.jid, self.rooms.take_writes(self.sessions));
         }
         self.read_rooms(cx, step);
     }

@@ -1,211 +1,183 @@
-//! The account's side of room followers (`docs/architecture/followers.md`). This file handles a room's updates.
+//! Room subscriptions (`docs/architecture/followers.md`): the positions of an account and its sessions in the rooms' logs.
 
-mod deferred_push;
 mod feed;
-mod moved;
-mod phones;
 mod positions;
-mod progress;
-mod push;
+#[cfg(test)]
+mod tests;
 
-use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
-use rookery_extension::{AccountData as _, FeatureStateUpdate, RoomServices};
-use rookery_stanza::payload::mucsub::{self, EventNode};
-use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
-use rookery_stanza::{BareJid, IqType, MessageType, Stanza};
-use rookery_storage::AccountRecord;
-use rookery_xml::Element;
+use std::collections::BTreeSet;
+
+use rookery_archive::followers::{occupant_position, parse_occupant_position, room_key};
+use rookery_delivery::SessionId;
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
+use rookery_storage::AccountRecordWrite;
 
 use super::effect::{AccountEffect, AccountInputOutcome};
-use super::events::MessageArrival;
-use super::session::AccountSession;
-use super::{Account, AccountExistence, AccountInputContext};
-use crate::labels::RoutingOutcome;
-pub(super) use deferred_push::{DeferredPush, DeferredPushes};
-pub(super) use positions::RoomPositions;
+use super::registration::AccountSessionRecord;
+use super::sessions::AccountSessions;
+pub(super) use feed::{LoggedMessage, RoomFeeds, can_be_fed};
+use positions::{ReadState, RoomPositions};
 
-/// A parsed update, whose stanzas are addressed to its recipient.
-struct ReceivedUpdate {
-    room: BareJid,
-    header: RoomUpdate,
-    stanzas: Vec<Stanza>,
-}
+/// A session takes this many messages to its next home that it got as an occupant and that await their update.
+const MAX_CARRIED_MESSAGES: usize = 64;
 
-impl ReceivedUpdate {
-    fn parse(stanza: &Stanza, cx: &AccountInputContext<'_>) -> Option<Self> {
-        let room = stanza
-            .from
-            .as_ref()
-            .filter(|it| cx.env.services.has_rooms(it.domain()))?
-            .bare();
-        let (header, mut stanzas) = RoomUpdate::parse(stanza)?;
-        for inner in &mut stanzas {
-            inner.to.clone_from(&stanza.to);
-        }
-        Some(Self {
-            room,
-            header,
-            stanzas,
-        })
+/// An account's subscriptions. Takes no memory until the account has had one.
+#[derive(Debug, Default)]
+pub(super) struct RoomSubscriptions(Option<Box<RoomPositions>>);
+
+impl RoomSubscriptions {
+    pub(super) fn is_in_use(&self) -> bool {
+        self.0.is_some()
     }
 
-    fn is_joined(&self, session: &AccountSession) -> bool {
-        self.header
-            .joined
+    pub(super) fn begin_use(&mut self) {
+        self.0.get_or_insert_default();
+    }
+
+    /// Moves all positions in a room up to the start of its first subscription.
+    pub(super) fn begin_at(&mut self, room: &BareJid, since: u64) {
+        self.0.get_or_insert_default().begin_at(room, since);
+    }
+
+    /// Records the last sort key of a room's update. Returns the highest one before that.
+    pub(super) fn updated(&mut self, room: &BareJid, nick: Option<&String>, last: u64) -> u64 {
+        let position = self.0.get_or_insert_default().room(room);
+        if let Some(nick) = nick {
+            position.nick = Some(nick.clone());
+        }
+        let known = position.newest;
+        position.newest = known.max(last);
+        known
+    }
+
+    /// The subscriber's nickname in the room with this key.
+    pub(super) fn nick(&self, room: u64) -> Option<&str> {
+        self.0.as_ref()?.rooms.get(&room)?.nick.as_deref()
+    }
+
+    /// Whether a session has been sent a room's message in any form, or has skipped it.
+    pub(super) fn has_passed(&self, session: SessionId, room: u64, order: u64) -> bool {
+        let feed = self.0.as_ref().and_then(|it| it.feeds.get(&session));
+        feed.is_some_and(|it| it.has_passed(room, order))
+    }
+
+    /// Notes a message that these sessions get as occupants, so that they get no wrapper of it. Returns the id by which
+    /// they must confirm it, if its room is subscribed.
+    pub(super) fn add_as_occupant(
+        &mut self,
+        sessions: &[SessionId],
+        message: &Stanza,
+    ) -> Option<StoredMessageId> {
+        let rooms = self.0.as_mut()?;
+        let order = StanzaId::row_of_room(message)?.order();
+        let room = message.from.as_ref()?.bare();
+        let added = sessions
             .iter()
-            .any(|it| session.key.jid.resource() == Some(it))
-    }
-}
-
-impl Account {
-    /// Whether the account has ever subscribed to a room, so that it stores positions when a session ends.
-    pub fn has_subscribed(&self) -> bool {
-        self.rooms.is_some()
+            .filter(|it| rooms.add_as_occupant(**it, room_key(&room), order));
+        (added.count() > 0).then(|| occupant_position(&room, order))
     }
 
-    /// Handles a stanza that has the form of a room's update.
-    pub(super) fn room_updated(
+    /// Takes the rooms' messages out of a session's confirmations, and moves the positions.
+    pub(super) fn confirm(
         &mut self,
-        stanza: &Stanza,
-        cx: &AccountInputContext<'_>,
+        session: SessionId,
+        ids: &mut Vec<StoredMessageId>,
         step: &mut AccountInputOutcome,
     ) {
-        let (Some(update), Some(to)) = (ReceivedUpdate::parse(stanza, cx), &stanza.to) else {
-            return step.next_effects().ignore(stanza);
-        };
-        step.next_effects()
-            .settled(stanza.kind, RoutingOutcome::Local);
-        match update.header.kind {
-            _ if !self.is_loaded() => {}
-            RoomUpdateKind::Wake => self.wake_phone(to, &update, cx, step),
-            _ if self.existence == AccountExistence::Missing => {
-                self.unsubscribe_if_anonymous(&update.room, cx, step);
-            }
-            RoomUpdateKind::Event { node, is_stored } => {
-                for event in &update.stanzas {
-                    let wrapper =
-                        node.wrap(event, stanza.id.as_deref().unwrap_or_default(), &self.jid);
-                    if self.still_passes_filters(event, cx) {
-                        self.deliver_event(wrapper, is_stored, &update, cx, step);
-                    }
+        let mut changed = BTreeSet::new();
+        for id in ids.extract_if(.., |it| it.room_position().is_some()) {
+            if let Some((room, order)) = parse_occupant_position(id) {
+                if let Some(rooms) = &mut self.0 {
+                    rooms.confirm_as_occupant(session, room, order);
+                    changed.insert(room);
                 }
+            } else if let Some((room, order)) = id.room_position() {
+                self.0.get_or_insert_default().confirm(session, room, order);
+                changed.insert(room);
             }
-            RoomUpdateKind::Messages {
-                previous,
-                is_first,
-                nodes,
-            } => {
-                self.remember_room_service(update.room.domain(), step);
-                if is_first {
-                    self.rooms
-                        .get_or_insert_default()
-                        .begin_at(&update.room, previous);
-                }
-                let is_wanted = |it: &Stanza| {
-                    nodes.contains(EventNode::of_message(it)) && self.still_passes_filters(it, cx)
-                };
-                let messages: Vec<_> = update
-                    .stanzas
-                    .iter()
-                    .filter_map(|it| feed::LoggedMessage::of(it, is_wanted(it)))
-                    .collect();
-                self.notify_subscriber(&update, &messages, cx, step);
-                self.feed_live(&update, previous, &messages, cx, step);
-            }
+        }
+        for room in changed {
+            self.settle(session, room, step);
         }
     }
 
-    /// Delivers an event to the sessions that are not in the room, or else stores it like any message.
-    fn deliver_event(
-        &mut self,
-        wrapper: Stanza,
-        is_stored: bool,
-        update: &ReceivedUpdate,
-        cx: &AccountInputContext<'_>,
-        step: &mut AccountInputOutcome,
+    fn settle(&mut self, session: SessionId, room: u64, step: &mut AccountInputOutcome) {
+        self.0.get_or_insert_default().settle(session, room);
+        self.start_timer(step);
+    }
+
+    /// Takes the rooms' messages out of those that a registering session has yet to confirm.
+    pub(super) fn register(&mut self, session: SessionId, ids: &mut Vec<StoredMessageId>) {
+        for id in ids.extract_if(.., |it| it.room_position().is_some()) {
+            self.0.get_or_insert_default().feed(session).add(id, 0);
+        }
+    }
+
+    pub(super) fn unconfirmed(&self, session: SessionId) -> impl Iterator<Item = StoredMessageId> {
+        let feed = self.0.as_ref().and_then(|it| it.feeds.get(&session));
+        feed.into_iter().flat_map(|it| it.unconfirmed.iter())
+    }
+
+    /// Adds the positions that another home would not find in the store. With `may_be_writing`, that is all of them.
+    pub(super) fn write(
+        &self,
+        session: SessionId,
+        may_be_writing: bool,
+        record: &mut AccountSessionRecord,
     ) {
-        let hidden = self.hidden_from(&wrapper, cx);
-        let is_meant = |it: &AccountSession| {
-            it.takes_messages() && !update.is_joined(it) && !hidden.contains(&it.key.id)
-        };
-        if !is_stored {
-            for session in self
-                .sessions
-                .iter_mut()
-                .filter(|it| is_meant(it) && !it.is_detached())
-            {
-                let recovery = UndeliveredStanzaRecovery::Copy(None);
-                session.deliver(
-                    SessionDelivery {
-                        recovery,
-                        ..wrapper.clone().into()
-                    },
-                    step.next_effects(),
-                );
-            }
+        let Some(rooms) = &self.0 else {
             return;
+        };
+        record.room_positions = rooms.unstored(session);
+        record.room_confirmations = rooms.unstored_confirmations(may_be_writing).collect();
+        let feed = rooms.feeds.get(&session).into_iter();
+        let awaited = feed.flat_map(|it| it.awaited_updates(MAX_CARRIED_MESSAGES));
+        record.occupant_messages = awaited.map(Into::into).collect();
+    }
+
+    pub(super) fn restore(&mut self, session: SessionId, record: &AccountSessionRecord) {
+        for (room, order) in &record.room_positions {
+            self.0
+                .get_or_insert_default()
+                .feed(session)
+                .restore(*room, *order);
         }
-        let to: Vec<_> = self
-            .sessions
-            .iter()
-            .filter(|it| is_meant(it))
-            .map(|it| it.key.id)
-            .collect();
-        if !to.is_empty() {
-            step.next_effects().push(AccountEffect::Accepted);
-            self.message_for(to, wrapper, MessageArrival::Routed(None), cx, step);
-        } else if update.header.joined.is_empty() {
-            step.next_effects().push(AccountEffect::Accepted);
-            self.message(
-                wrapper,
-                MessageType::Normal,
-                MessageArrival::Routed(None),
-                cx,
-                step,
-            );
+        for (room, order) in &record.room_confirmations {
+            self.0
+                .get_or_insert_default()
+                .raise_confirmed(*room, *order);
+        }
+        let ids = record.occupant_messages.iter();
+        for (room, order) in ids.filter_map(|it| StoredMessageId::from(*it).room_position()) {
+            self.0
+                .get_or_insert_default()
+                .add_as_occupant(session, room, order);
         }
     }
 
-    fn remember_room_service(&mut self, domain: &str, step: &mut AccountInputOutcome) {
-        let known = self.feature_state.get::<RoomServices>();
-        if known.is_none_or(|it| it.0.iter().all(|it| it != domain)) {
-            let mut services = known.cloned().unwrap_or_default();
-            services.0.push(domain.to_owned());
-            self.write_exempt_records(services.writes().collect(), step);
-            self.set_room_services(Some(services));
+    pub(super) fn start_timer(&mut self, step: &mut AccountInputOutcome) {
+        if let Some(rooms) = &mut self.0
+            && !std::mem::replace(&mut rooms.has_timer, true)
+        {
+            step.effects.push(AccountEffect::StartRoomsTimer);
         }
     }
 
-    /// The stored services, or those in memory if their write has yet to be repeated.
-    pub(super) fn room_services_after_load(
-        &self,
-        records: &[AccountRecord],
-    ) -> Option<RoomServices> {
-        if self.rooms.as_ref().is_some_and(|it| it.has_failed_write) {
-            return self.feature_state.get().cloned();
-        }
-        RoomServices::read(records).unwrap_or_default()
-    }
-
-    pub(super) fn set_room_services(&mut self, services: Option<RoomServices>) {
-        if services.is_some() {
-            self.rooms.get_or_insert_default();
-            self.feature_state.apply(FeatureStateUpdate::new(services));
+    pub(super) fn timer_expired(&mut self) {
+        if let Some(rooms) = &mut self.0 {
+            rooms.has_timer = false;
+            if rooms.read_state == ReadState::Paused {
+                rooms.read_state = ReadState::Idle;
+            }
         }
     }
 
-    /// Ends the subscription of an anonymous login that has ended. No deletion tells the room.
-    fn unsubscribe_if_anonymous(
-        &self,
-        room: &BareJid,
-        cx: &AccountInputContext<'_>,
-        step: &mut AccountInputOutcome,
-    ) {
-        if self.host(cx).is_some_and(|it| it.anonymous) {
-            let request = Stanza::iq(IqType::Set, "unsubscribe")
-                .with_payload(Element::new("unsubscribe", mucsub::NAMESPACE));
-            step.next_effects()
-                .route(request.with_from(self.jid.to_jid()).with_to(room.to_jid()));
-        }
+    /// Builds the writes for the positions that have moved, and forgets those of ended sessions.
+    pub(super) fn take_writes(&mut self, sessions: &AccountSessions) -> Vec<AccountRecordWrite> {
+        self.0.as_mut().map_or_else(Vec::new, |rooms| {
+            rooms.feeds.retain(|id, _| sessions.get(*id).is_some());
+            rooms.take_writes()
+        })
     }
 }

@@ -6,8 +6,7 @@ use rookery_archive::followers::{
     RoomPositionRecord, RoomsToRead, UnreadPage, UnreadQuery, room_key,
 };
 use rookery_delivery::SessionId;
-use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, Stanza, StoredMessageId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
 use rookery_storage::record::VersionedRecord as _;
 
@@ -21,16 +20,13 @@ const MAX_JOINED_MESSAGES: usize = 4096;
 
 /// The state of an account that has subscribed to rooms.
 #[derive(Debug, Default)]
-pub(in crate::account) struct RoomPositions {
+pub(super) struct RoomPositions {
     pub(super) rooms: BTreeMap<u64, RoomPosition>,
     pub(super) feeds: BTreeMap<SessionId, SessionFeed>,
     /// The number of rooms when the stored positions were last read; `None` before that.
     pub(super) listed: Option<usize>,
     pub(super) read_state: ReadState,
-    pub(super) timer: TimerState,
-    pub(super) has_failed_write: bool,
-    /// The messages for which a push notification was due since a client last confirmed one.
-    pub(in crate::account) unread: u64,
+    pub(super) has_timer: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,15 +38,6 @@ pub(super) enum ReadState {
     Paused,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum TimerState {
-    #[default]
-    Stopped,
-    Running,
-    /// The timer runs only because an occupant's messages are too recent to count as confirmed.
-    AwaitingOccupant,
-}
-
 /// Sort keys in one room's log.
 #[derive(Debug, Default)]
 pub(super) struct RoomPosition {
@@ -58,13 +45,11 @@ pub(super) struct RoomPosition {
     jid: Option<BareJid>,
     pub(super) nick: Option<String>,
     /// Where the first subscription began. A position there has confirmed nothing.
-    pub(super) since: u64,
-    pub(super) confirmed: u64,
+    since: u64,
+    confirmed: u64,
     stored: u64,
     /// The newest message that an update has brought.
     pub(super) newest: u64,
-    /// The newest unconfirmed message for which a connected device got no push notification.
-    pub(super) unpushed: Option<Box<Stanza>>,
 }
 
 /// The progress of one session.
@@ -76,8 +61,14 @@ pub(super) struct SessionFeed {
     behind: RoomsToRead,
     /// The room and sort key of each message beyond `sent` that the session got as an occupant.
     joined: BTreeSet<(u64, u64)>,
-    /// The last message that the client has read as an occupant, by room. The session reports it when it ends.
-    pub(super) final_positions: BTreeMap<u64, u64>,
+    as_occupant: BTreeMap<u64, OccupantProgress>,
+}
+
+/// The sort keys of the last message that a session got as a room's occupant, and of the last that its client confirmed.
+#[derive(Clone, Copy, Debug, Default)]
+struct OccupantProgress {
+    sent: u64,
+    confirmed: u64,
 }
 
 impl SessionFeed {
@@ -101,6 +92,53 @@ impl SessionFeed {
 
     pub(super) fn has_as_occupant(&self, room: u64, order: u64) -> bool {
         self.joined.contains(&(room, order))
+    }
+
+    /// The newest messages that the session got as an occupant, and whose updates have yet to come.
+    pub(super) fn awaited_updates(&self, limit: usize) -> impl Iterator<Item = StoredMessageId> {
+        let mut joined: Vec<_> = self.joined.iter().copied().collect();
+        joined.sort_unstable_by_key(|(_, order)| std::cmp::Reverse(*order));
+        joined
+            .into_iter()
+            .take(limit)
+            .map(|(room, order)| StoredMessageId::of_room_position(room, order))
+    }
+
+    /// Takes over a position from an earlier home. The session may have got the messages up to there as an occupant.
+    pub(super) fn restore(&mut self, room: u64, order: u64) {
+        self.advance(room, order);
+        self.sent_as_occupant(room, order);
+    }
+
+    fn sent_as_occupant(&mut self, room: u64, order: u64) {
+        let progress = self.as_occupant.entry(room).or_default();
+        progress.sent = order.max(progress.sent);
+    }
+
+    /// Whether the session has been sent this message, or has skipped it.
+    pub(super) fn has_passed(&self, room: u64, order: u64) -> bool {
+        self.sent.get(&room) >= Some(&order) || self.has_as_occupant(room, order)
+    }
+
+    /// The sort key up to which the client has confirmed every message that it was sent.
+    fn settled(&self, room: u64) -> Option<u64> {
+        let wrappers = self
+            .unconfirmed
+            .iter()
+            .filter_map(StoredMessageId::room_position);
+        let wrappers = wrappers
+            .filter(|it| it.0 == room)
+            .map(|it| it.1.saturating_sub(1));
+        let plain = self
+            .as_occupant
+            .get(&room)
+            .filter(|it| it.confirmed < it.sent);
+        let sent = *self.sent.get(&room)?;
+        Some(
+            wrappers
+                .chain(plain.map(|it| it.confirmed))
+                .fold(sent, u64::min),
+        )
     }
 
     /// Records a message as sent or skipped.
@@ -160,10 +198,13 @@ impl RoomPositions {
         self.feeds.entry(session).or_default()
     }
 
-    /// Records a message that a session gets as an occupant, if the room may be subscribed.
-    pub(super) fn add_as_occupant(&mut self, session: SessionId, room: u64, order: u64) {
-        if self.listed.is_none() || self.rooms.contains_key(&room) {
-            let joined = &mut self.feed(session).joined;
+    /// Records a message that a session gets as an occupant. Returns false if the room is not subscribed.
+    pub(super) fn add_as_occupant(&mut self, session: SessionId, room: u64, order: u64) -> bool {
+        let may_be_subscribed = self.listed.is_none() || self.rooms.contains_key(&room);
+        if may_be_subscribed {
+            let feed = self.feed(session);
+            feed.sent_as_occupant(room, order);
+            let joined = &mut feed.joined;
             if joined.len() >= MAX_JOINED_MESSAGES {
                 let newest = joined.iter().map(|(_, it)| *it).max().unwrap_or_default();
                 let oldest = joined.iter().map(|(_, it)| *it).min().unwrap_or_default();
@@ -171,43 +212,31 @@ impl RoomPositions {
             }
             joined.insert((room, order));
         }
+        may_be_subscribed
     }
 
-    pub(super) fn confirm(&mut self, session: SessionId, id: StoredMessageId) {
-        self.feed(session).unconfirmed.remove(id);
-        if let Some((room, order)) = id.room_position() {
-            self.unread = 0;
+    /// Records that a client has received a wrapper.
+    pub(super) fn confirm(&mut self, session: SessionId, room: u64, order: u64) {
+        let feed = self.feed(session);
+        feed.unconfirmed
+            .remove(StoredMessageId::of_room_position(room, order));
+        if let Some(progress) = feed.as_occupant.get_mut(&room) {
+            progress.confirmed = order.max(progress.confirmed);
+        }
+        self.raise_confirmed(room, order);
+    }
+
+    /// Records that a client has received a room's messages up to this sort key as an occupant.
+    pub(super) fn confirm_as_occupant(&mut self, session: SessionId, room: u64, order: u64) {
+        let progress = self.feed(session).as_occupant.entry(room).or_default();
+        progress.confirmed = order.max(progress.confirmed);
+    }
+
+    /// Moves the account's position past the messages that a session has confirmed as an occupant, or has skipped.
+    pub(super) fn settle(&mut self, session: SessionId, room: u64) {
+        if let Some(order) = self.feed(session).settled(room) {
             self.raise_confirmed(room, order);
         }
-    }
-
-    /// Counts the messages that a session has skipped as confirmed, up to its first unconfirmed one and each room's `limit`.
-    pub(super) fn confirm_skipped(&mut self, session: SessionId, limit: impl Fn(u64) -> u64) {
-        let feed = self.feed(session);
-        let mut sent = feed.sent.clone();
-        for (room, order) in feed
-            .unconfirmed
-            .iter()
-            .filter_map(StoredMessageId::room_position)
-        {
-            sent.entry(room)
-                .and_modify(|it| *it = order.saturating_sub(1).min(*it));
-        }
-        for (room, last) in &feed.final_positions {
-            sent.entry(*room).and_modify(|it| *it = (*last).min(*it));
-        }
-        for (room, order) in sent {
-            self.raise_confirmed(room, order.min(limit(room)));
-        }
-    }
-
-    /// The rooms in which a session has passed a message beyond both this sort key and the account's position.
-    pub(super) fn unconfirmed_after(&self, session: SessionId, order: u64) -> BTreeSet<u64> {
-        let confirmed = |room| self.rooms.get(room).map_or(0, |it| it.confirmed);
-        let sent = self.feeds.get(&session).into_iter().flat_map(|it| &it.sent);
-        sent.filter(|&(room, sent)| *sent > order.max(confirmed(room)))
-            .map(|(room, _)| *room)
-            .collect()
     }
 
     /// Moves the account's position, and leaves the sessions where they are.
@@ -217,9 +246,6 @@ impl RoomPositions {
             feed.sent.entry(room).or_insert(position.confirmed);
         }
         position.confirmed = order.max(position.confirmed);
-        position.unpushed.take_if(|it| {
-            StanzaId::row_of_room(it).is_none_or(|row| row.order() <= position.confirmed)
-        });
     }
 
     /// The session's positions that another home would not find in the store.
@@ -244,9 +270,7 @@ impl RoomPositions {
     ) -> impl Iterator<Item = (u64, u64)> {
         self.rooms
             .iter()
-            .filter(move |(_, it)| {
-                may_be_writing || self.has_failed_write || it.confirmed != it.stored
-            })
+            .filter(move |(_, it)| may_be_writing || it.confirmed != it.stored)
             .map(|(room, it)| (*room, it.confirmed))
     }
 
@@ -287,6 +311,7 @@ impl RoomPositions {
             for feed in self.feeds.values_mut() {
                 feed.sent.retain(|room, _| current.contains(room));
                 feed.joined.retain(|(room, _)| current.contains(room));
+                feed.as_occupant.retain(|room, _| current.contains(room));
             }
             for (room, order) in stored {
                 if current.contains(&room_key(room)) {
@@ -313,9 +338,10 @@ impl RoomPositions {
 
     /// Builds the writes for the positions that have moved.
     pub(super) fn take_writes(&mut self) -> Vec<AccountRecordWrite> {
-        let moved = self.rooms.values_mut().filter(|it| {
-            self.listed.is_some() && (self.has_failed_write || it.confirmed != it.stored)
-        });
+        let moved = self
+            .rooms
+            .values_mut()
+            .filter(|it| self.listed.is_some() && it.confirmed != it.stored);
         let write = |position: &mut RoomPosition| {
             let (name, confirmed) = (position.jid.as_ref()?.to_string(), position.confirmed);
             position.stored = confirmed;
@@ -333,19 +359,5 @@ impl RoomPositions {
 impl RoomPosition {
     fn raise_stored(&mut self, order: u64) {
         (self.stored, self.confirmed) = (order.max(self.stored), order.max(self.confirmed));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn leaving_a_room_confirms_nothing_beyond_the_sessions_final_position() {
-        let (mut positions, session, room) = (RoomPositions::default(), SessionId(1), 7);
-        positions.feed(session).advance(room, 30);
-        positions.feed(session).final_positions.insert(room, 20);
-        positions.confirm_skipped(session, |_| u64::MAX);
-        assert_eq!(positions.rooms[&room].confirmed, 20);
     }
 }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use rookery_delivery::{BatchRejectReason, SessionDelivery};
 use rookery_stanza::StanzaType;
 
-use super::super::roster::{has_from, has_to};
+use super::super::contacts::roster::{has_from, has_to};
 use super::extension_points::{LocalpartBlocker, NS};
 use super::server::{TestServer, bare};
 

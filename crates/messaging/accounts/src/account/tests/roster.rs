@@ -286,7 +286,7 @@ fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
         let item = rookery_storage::RosterItem {
             listed: true,
             changed: 1,
-            ..super::super::roster::blank(bare(&format!("{name}@example.com")))
+            ..super::super::contacts::roster::blank(bare(&format!("{name}@example.com")))
         };
         let update = RosterUpdate {
             account: bare(&format!("{account}@example.com")),

@@ -7,36 +7,49 @@ use parking_lot::Mutex;
 use rookery_delivery::SessionDelivery;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, UndeliveredMessage,
-    UndeliveredMessageHandler,
+    UndeliveredMessageHandler, WakeableDevice,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaError, StoredMessageId};
 
 use super::server::TestServer;
-use crate::account::backlog::PAGE_ROWS;
+use crate::account::offline::PAGE_ROWS;
 use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-/// A fake push notification feature. It records the messages reported to it, and sends no
-/// notification while its flag (the user has no push device) is set.
+/// A fake push notification feature. It records the messages reported to it. While its flag is set, the chamber
+/// and the balcony are its devices; otherwise it has one that never connects.
 #[derive(Clone, Debug, Default)]
 struct PushRecorder(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
 impl UndeliveredMessageHandler for PushRecorder {
-    fn on_messages_waiting(
+    fn devices<'a>(&self, _: AccountView<'a>) -> Vec<WakeableDevice<'a>> {
+        let device = |(key, resource)| WakeableDevice {
+            key,
+            resource: Some(resource),
+            client: None,
+        };
+        if self.1.load(Ordering::Relaxed) {
+            return [(1, "chamber"), (2, "balcony")].map(device).into();
+        }
+        vec![WakeableDevice::ANY]
+    }
+
+    fn wake(
         &self,
+        _: u64,
         messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
+        if messages.is_empty() {
+            return Vec::new();
+        }
         let ids = messages.iter().map(|message| message.stanza.id.as_deref());
         let ids: Vec<_> = ids.map(Option::unwrap).collect();
         let count = messages[0].count;
         self.0.lock().push(format!("{} of {count}", ids.join(" ")));
-        if self.1.load(Ordering::Relaxed) {
-            return Vec::new();
-        }
         let mut call = Stanza::message(MessageType::Headline);
         call.from = Some(account.jid.to_jid());
         call.to = Some(Jid::parse("nobody@example.com").unwrap());
@@ -74,9 +87,8 @@ impl PushRecorder {
         std::mem::take(&mut self.0.lock())
     }
 
-    /// Sets whether there is a device to notify.
-    fn set_has_device(&self, has_device: bool) {
-        self.1.store(!has_device, Ordering::Relaxed);
+    fn register_sessions(&self) {
+        self.1.store(true, Ordering::Relaxed);
     }
 }
 
@@ -111,14 +123,17 @@ fn receipts_do_not_raise_the_pending_count() {
     server.send(ROMEO, &receipt("1"));
     server.send(ROMEO, &message("2"));
     server.send(ROMEO, &receipt("3"));
-    assert_eq!(recorder.reported(), ["1 of 1", "2 of 1", "3 of 1"]);
+    assert_eq!(recorder.reported(), ["2 of 1"]);
     server.unload("juliet@example.com");
     server.send(ROMEO, &message("4"));
     assert_eq!(recorder.reported(), ["4 of 2"]);
     server.login_and_keep(JULIET);
     let unread = server.deliveries(JULIET);
     server.detach(JULIET, unread);
-    assert_eq!(recorder.reported(), ["1 2 3 of 2"]);
+    assert!(
+        recorder.reported().is_empty(),
+        "the fourth stands for the others"
+    );
     send_to_detached(&mut server, JULIET, "5");
     assert_eq!(recorder.reported(), ["5 of 3"]);
 }
@@ -366,6 +381,7 @@ fn a_detached_session_does_not_suppress_the_report_for_another() {
 #[test]
 fn a_message_that_only_inactive_clients_have_is_reported_xep_0352() {
     let (mut server, recorder) = recording_server();
+    recorder.register_sessions();
     server.login(JULIET);
     server.login(CHAMBER);
     server.indicate(JULIET, ClientState::Active);
@@ -374,7 +390,7 @@ fn a_message_that_only_inactive_clients_have_is_reported_xep_0352() {
     assert!(recorder.reported().is_empty(), "the balcony is active");
     server.indicate(JULIET, ClientState::Inactive);
     server.send(ROMEO, &message("2"));
-    assert_eq!(recorder.reported(), ["2 of 1"]);
+    assert!(recorder.reported().is_empty(), "both are connected");
     let read = rows(&server.deliveries(JULIET));
     server.confirm(JULIET, read[..1].to_vec());
     let unread = server.deliveries(CHAMBER);
@@ -388,6 +404,7 @@ fn a_message_that_only_inactive_clients_have_is_reported_xep_0352() {
 #[test]
 fn a_message_for_a_detached_and_an_inactive_session_is_reported_once_xep_0352() {
     let (mut server, recorder) = recording_server();
+    recorder.register_sessions();
     server.login(JULIET);
     server.login(CHAMBER);
     server.detach(CHAMBER, vec![]);
@@ -568,16 +585,15 @@ fn a_client_with_csi_counts_as_active_until_it_indicates_otherwise_xep_0352() {
 #[test]
 fn a_late_detach_reports_a_message_unless_an_active_client_got_it() {
     let (mut server, recorder) = recording_server();
+    recorder.register_sessions();
     server.login(JULIET);
     server.login(CHAMBER);
     for is_seen in [false, true] {
         if is_seen {
             server.indicate(JULIET, ClientState::Active);
         }
-        // No push is sent, because the only push device still appears to be connected.
-        recorder.set_has_device(false);
+        // No push is sent, because the devices still appear to be connected.
         server.send(ROMEO, &message("1"));
-        recorder.set_has_device(true);
         let read = rows(&server.deliveries(JULIET));
         server.confirm(JULIET, read);
         let unread = server.deliveries(CHAMBER);

@@ -78,17 +78,7 @@ impl StanzaDispatcher {
                 self.fan_out(to, permit, |to| RoutedPayload::Probe(from.clone(), to));
             }
             AccountEffect::Bounce(stanza, error) => self.bounce(&stanza, &error, permit),
-            AccountEffect::BounceUnknownAccount(message)
-                if self.tasks.shards.services.reveals_unknown_account(&message) =>
-            {
-                // Only this error ends a room's subscription, because `service-unavailable` has other causes too.
-                let gone = mucsub::unwrap(&message).map(|_| Condition::Gone);
-                let condition = gone.unwrap_or(Condition::ServiceUnavailable);
-                self.bounce(&message, &condition.into(), permit);
-            }
-            AccountEffect::BounceUnknownAccount(message) => {
-                self.settle(message.kind, RoutingOutcome::Dropped, permit);
-            }
+            AccountEffect::BounceUnknownAccount(message) => self.bounce_unknown(&message, permit),
             AccountEffect::AnswerLater(request, future) => {
                 self.answer_later(*request, future, permit);
             }
@@ -100,6 +90,9 @@ impl StanzaDispatcher {
                 self.metrics.count_lost(MessageLossReason::Decode);
             }
             AccountEffect::ArchiveCopyLost(_) => self.metrics.archive_copies_lost.increment(),
+            AccountEffect::NotificationsAbandoned(count) => {
+                self.metrics.abandoned_notifications.add(count as u64);
+            }
             AccountEffect::Deliver(..)
             | AccountEffect::Bound(..)
             | AccountEffect::Close(..)
@@ -116,6 +109,17 @@ impl StanzaDispatcher {
             | AccountEffect::Redo(_)
             | AccountEffect::Results(..) => {}
         }
+    }
+
+    /// Answers a message to an account that does not exist, unless that is hidden from its sender.
+    fn bounce_unknown(&mut self, message: &Stanza, permit: Option<&FlowControlPermit>) {
+        if !self.tasks.shards.services.reveals_unknown_account(message) {
+            return self.settle(message.kind, RoutingOutcome::Dropped, permit);
+        }
+        // Only this error ends a room's subscription, because `service-unavailable` has other causes too.
+        let gone = mucsub::unwrap(message).map(|_| Condition::Gone);
+        let condition = gone.unwrap_or(Condition::ServiceUnavailable);
+        self.bounce(message, &condition.into(), permit);
     }
 
     /// Routes an account's message. Reports it to the hooks if no account or room of this server will.

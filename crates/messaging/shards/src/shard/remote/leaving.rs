@@ -56,12 +56,15 @@ impl ShardClusterState {
         for slot in slots.watched() {
             let account = slot.home.account.jid();
             let is_idle = slot.home.account.is_idle() && account.local().is_some();
-            if is_idle && self.nodes.home(account).is_some() {
+            if is_idle && (self.nodes.home(account).is_some() || slot.is_idle()) {
                 leaving.push(account.clone());
             }
         }
+        // Those with unfinished work hand it over, if need be to this node.
         for account in leaving {
-            self.mark_if_leaving(&account, slots);
+            if let Some(slot) = slots.of(&account) {
+                self.mark_leaving(slot);
+            }
         }
     }
 
@@ -318,6 +321,12 @@ impl AccountToNodeRouter<'_> {
             slot.home.account.unpersisted_confirmations(),
         );
         let (mut waiting, sent) = (slot.home.queue.take(), slot.shared().sent.clone());
+        if let Some(work) = slot.home.account.handover() {
+            waiting.push_front((
+                AccountInput::handover(account, &work),
+                InputSourceAndPermit::default(),
+            ));
+        }
         self.local.slots.remove(place);
         if !states.is_empty() {
             self.local.metrics.online(account.domain(), -1);

@@ -196,7 +196,9 @@ impl AccountToNodeRouter<'_> {
     ) -> Vec<QueuedInput> {
         let (metrics, numbers) = (&self.local.metrics, &mut self.local.numbers);
         let is_sent = |delivery: &SessionDelivery| match delivery.recovery {
-            UndeliveredStanzaRecovery::Session | UndeliveredStanzaRecovery::Unstored(_) => true,
+            UndeliveredStanzaRecovery::Session
+            | UndeliveredStanzaRecovery::Unstored(_)
+            | UndeliveredStanzaRecovery::Occupant(_) => true,
             UndeliveredStanzaRecovery::Copy(_) | UndeliveredStanzaRecovery::RepeatedCopy(_) => {
                 metrics.stale.of(StaleRouteAction::Archived).increment();
                 false

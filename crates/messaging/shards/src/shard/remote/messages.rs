@@ -84,6 +84,7 @@ impl AccountToNodeRouter<'_> {
             | AccountInput::RepeatPresence(_)
             | AccountInput::GroupsChanged
             | AccountInput::RoomsTimerExpired
+            | AccountInput::DeadlinePassed
             | AccountInput::SessionsLost(_) => return,
         };
         let message = PeerMessage::FromSession(session, from_session);

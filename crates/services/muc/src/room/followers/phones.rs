@@ -2,7 +2,7 @@
 
 use rookery_archive::followers::PhoneRecord;
 use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, parse_follow_request};
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::SearchTerm;
 
 use super::updates::searchable_text;
@@ -103,6 +103,36 @@ impl Room {
     /// Wakes a phone whose session was lost, for recent mentions. Its account has pushed the other messages that
     /// bounced, but did not know the nickname.
     pub(crate) fn wake_lost_phone(&self, client: &Jid, step: &mut RoomInputOutcome) {
+        let nick = self.occupants.of(client).map(|it| it.nick().to_lowercase());
+        let word = nick.unwrap_or_default();
+        self.wake_phone(
+            client,
+            |recent| recent.retain(|it| searchable_text(it).contains(&word)),
+            step,
+        );
+    }
+
+    /// Wakes a phone whose account was too busy for a message, for that one and the later ones.
+    pub(in crate::room) fn wake_overloaded_phone(
+        &self,
+        client: &Jid,
+        error: &Stanza,
+        step: &mut RoomInputOutcome,
+    ) {
+        let skip_earlier = |recent: &mut Vec<Stanza>| {
+            let refused = recent.iter().rposition(|it| it.id == error.id);
+            recent.drain(..refused.unwrap_or(0));
+        };
+        self.wake_phone(client, skip_earlier, step);
+    }
+
+    /// Sends an occupant's account the recent messages that `select` leaves, if the occupant is a phone.
+    fn wake_phone(
+        &self,
+        client: &Jid,
+        select: impl FnOnce(&mut Vec<Stanza>),
+        step: &mut RoomInputOutcome,
+    ) {
         let record = self.access.followers.record(&client.bare());
         let is_phone = record
             .phones
@@ -117,8 +147,7 @@ impl Room {
             ..HistoryLimits::default()
         });
         let nick = self.occupants.of(client).map(|it| it.nick().to_owned());
-        let word = nick.as_deref().unwrap_or_default().to_lowercase();
-        missed.retain(|it| searchable_text(it).contains(&word));
+        select(&mut missed);
         if !missed.is_empty() {
             let update = RoomUpdate {
                 nick,

@@ -223,10 +223,10 @@ impl TestServer {
                 }
             }
             AccountEffect::Probe { from, to } => {
-                for to in to {
-                    self.todo
-                        .push_back((to.bare(), AccountInput::Probed { from: from.clone() }));
-                }
+                let probe = |to: &rookery_stanza::Jid| {
+                    (to.bare(), AccountInput::Probed { from: from.clone() })
+                };
+                self.todo.extend(to.iter().map(probe));
             }
             AccountEffect::Bounce(stanza, error) => self.bounce(&stanza, &error),
             AccountEffect::BounceUnknownAccount(message) => {
@@ -240,7 +240,8 @@ impl TestServer {
             }
             AccountEffect::AnswerLater(..)
             | AccountEffect::Results(..)
-            | AccountEffect::Redo(_) => panic!("unexpected deferred reply"),
+            | AccountEffect::NotificationsAbandoned(_)
+            | AccountEffect::Redo(_) => panic!("unexpected deferred work"),
             AccountEffect::Accepted => self.ledger.accepted += 1,
             AccountEffect::Settled(kind, outcome) => self.settle(kind, outcome),
             AccountEffect::Unreadable => panic!("everything stored can be read"),
@@ -360,7 +361,7 @@ impl TestServer {
             let loaded = self.store.load_account(jid, &[]).now_or_never().unwrap();
             if let Some(stored) = loaded.unwrap() {
                 assert_eq!(
-                    home.account.roster.to_stored(),
+                    home.account.contacts.roster().to_stored(),
                     stored.roster,
                     "the roster of {jid}"
                 );

@@ -1,0 +1,36 @@
+//! Collects the accounts' unfinished work when the node stops, and returns it to them when it starts.
+
+use actix::Handler;
+use bytes::Bytes;
+use rookery_accounts::AccountInput;
+use rookery_stanza::BareJid;
+
+use super::{AccountWorkerActor, ListHandovers, RestoreHandover};
+
+impl Handler<ListHandovers> for AccountWorkerActor {
+    type Result = Vec<(BareJid, Bytes)>;
+
+    fn handle(&mut self, _: ListHandovers, _: &mut Self::Context) -> Self::Result {
+        self.local.has_handed_over = true;
+        let accounts = self.local.slots.watched().map(|it| &it.home.account);
+        accounts
+            .filter_map(|it| Some((it.jid().clone(), it.handover()?)))
+            .collect()
+    }
+}
+
+impl Handler<RestoreHandover> for AccountWorkerActor {
+    type Result = ();
+
+    fn handle(
+        &mut self,
+        RestoreHandover(account, work): RestoreHandover,
+        context: &mut Self::Context,
+    ) {
+        self.handle_dequeued(context, |shard| {
+            shard
+                .protocol()
+                .input(&account, AccountInput::handover(&account, &work), None);
+        });
+    }
+}
