@@ -35,7 +35,8 @@ pub(super) struct Notification {
     /// When to repeat it. For a request, `None` until the account has been idle, because it may wait behind a write.
     pub(super) due: Option<u64>,
     pub(super) failing_since: Option<u64>,
-    pub(super) has_timed_out: bool,
+    /// Whether it is given up if its service stays silent.
+    pub(super) is_last: bool,
 }
 
 /// An IQ to a push service.
@@ -72,8 +73,7 @@ impl Outbox {
         let repeated = before
             .as_ref()
             .filter(|it| !notice.is_new && it.notice.position == notice.position);
-        let (created, has_timed_out) =
-            repeated.map_or((now, false), |it| (it.created, it.has_timed_out));
+        let (created, is_last) = repeated.map_or((now, false), |it| (it.created, it.is_last));
         let first = before.as_ref().map_or(first, |it| it.first.min(first));
         let failing_since = before.as_ref().and_then(|it| it.failing_since);
         // A request to connect must not replace a message, which wakes the device too.
@@ -90,7 +90,7 @@ impl Outbox {
             request,
             due: None,
             failing_since,
-            has_timed_out,
+            is_last,
         });
     }
 
@@ -127,16 +127,20 @@ impl Outbox {
         }
     }
 
-    /// Ends the notifications of the other devices. Returns those that a service has refused, with their first sort keys.
+    /// Ends the notifications of the other devices, once their services have answered. Returns the refused ones, with their
+    /// first sort keys.
     pub(super) fn retain(&mut self, stays: impl Fn(u64) -> bool) -> Vec<(u64, u64)> {
-        let others = self.devices.iter_mut().filter(|(it, _)| !stays(**it));
-        others
-            .filter_map(|(device, it)| {
-                it.take()
-                    .filter(|it| it.failing_since.is_some())
-                    .map(|it| (*device, it.first))
-            })
-            .collect()
+        let mut refused = Vec::new();
+        for (device, slot) in self.devices.iter_mut().filter(|(it, _)| !stays(**it)) {
+            refused.extend(
+                slot.take_if(|it| it.request.is_none())
+                    .map(|it| (*device, it.first)),
+            );
+            if let Some(unanswered) = slot {
+                unanswered.is_last = true;
+            }
+        }
+        refused
     }
 
     /// Returns the notifications to send again, and the number of those that are given up. Call it while no write is pending.
@@ -155,8 +159,7 @@ impl Outbox {
             if now < *it.due.get_or_insert(now + timeout) {
                 continue;
             }
-            let is_silent_again =
-                it.request.is_some() && std::mem::replace(&mut it.has_timed_out, true);
+            let is_silent_again = it.request.is_some() && std::mem::replace(&mut it.is_last, true);
             if is_silent_again || now > it.created + MAX_AGE_MS {
                 (*slot, abandoned) = (None, abandoned + 1);
             } else {

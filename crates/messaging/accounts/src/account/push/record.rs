@@ -92,7 +92,7 @@ struct NotificationRecord {
     #[prost(uint64, optional, tag = "7")]
     failing_since: Option<u64>,
     #[prost(bool, tag = "8")]
-    has_timed_out: bool,
+    is_last: bool,
     #[prost(uint64, tag = "9")]
     first: u64,
 }
@@ -151,7 +151,7 @@ impl NotificationRecord {
             is_remote: it.request.as_ref().is_some_and(|it| it.is_remote),
             due: it.due,
             failing_since: it.failing_since,
-            has_timed_out: it.has_timed_out,
+            is_last: it.is_last,
         }
     }
 
@@ -167,7 +167,7 @@ impl NotificationRecord {
             }),
             due: self.due,
             failing_since: self.failing_since,
-            has_timed_out: self.has_timed_out,
+            is_last: self.is_last,
         };
         Some((self.device, notification))
     }

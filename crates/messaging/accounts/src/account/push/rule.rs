@@ -14,7 +14,7 @@ const MAX_WAITING: usize = 256;
 /// Maximum positions. Without its position, a device may be notified again of a message that it has not confirmed.
 const MAX_POSITIONS: usize = 512;
 
-/// The position of the clients in active use.
+/// The position of the clients in active use. In the account's own log, it counts what they were sent.
 const ATTENDED: u64 = u64::MAX - 1;
 /// The position that counts for every [session's device](Device::of_session).
 const ALL_SESSIONS: u64 = u64::MAX - 2;
@@ -145,7 +145,12 @@ impl Rule {
             let may_wait = notice.position.is_some()
                 && (notice.own_row().is_none() || later_own < MAX_OWN_MESSAGES);
             let waits = match reach(notice) {
-                Reach::Sent => false,
+                Reach::Sent => {
+                    if let Some(position) = notice.position.filter(|it| !it.is_of_room()) {
+                        self.raise(ATTENDED, position);
+                    }
+                    false
+                }
                 Reach::Expected if may_wait => true,
                 _ => self.offer(notice, devices, &mut due) && may_wait,
             };
