@@ -223,9 +223,7 @@ impl TestServer {
                 }
             }
             AccountEffect::Probe { from, to } => {
-                let probe = |to: &rookery_stanza::Jid| {
-                    (to.bare(), AccountInput::Probed { from: from.clone() })
-                };
+                let probe = |to: &Jid| (to.bare(), AccountInput::Probed { from: from.clone() });
                 self.todo.extend(to.iter().map(probe));
             }
             AccountEffect::Bounce(stanza, error) => self.bounce(&stanza, &error),
