@@ -208,6 +208,12 @@ overview:
           queued messages: sum(rookery_muc_follower_queue_messages)
           messages without push/s: sum(rate(rookery_muc_follower_skipped_messages_total[$__rate_interval]))
           refused followers/s: sum(rate(rookery_muc_followers_refused_total[$__rate_interval]))
+      - title: Subscribers on other servers
+        question: Do other servers take their users' room messages?
+        unit: short
+        queries:
+          subscriptions behind: sum(rookery_muc_remote_subscribers_behind)
+          lost messages/s: sum(rate(rookery_muc_remote_subscriber_lost_messages_total[$__rate_interval]))
       - title: Room load time (p99)
         question: How long does it take to load a room from the store, after a restart or a move to another node?
         unit: s
