@@ -170,16 +170,20 @@ fn affiliates(options: &Term<'_>, form: &[FormOption]) -> Result<Vec<Affiliate>,
     for entry in entries(options, "roles")? {
         let [jid, role] = entry.tuple()?;
         let (jid, role) = (jid.bare_jid()?, role.string()?);
+        let domain = jid.split_once('@').map_or("", |it| it.1);
+        let own_or_domains = [jid.as_str(), domain]
+            .into_iter()
+            .find_map(|it| affiliates.get(it));
+        let default = match own_or_domains.map_or("none", |it| &it.affiliation) {
+            "none" if guests_are_muted => "visitor",
+            "none" | "member" => "participant",
+            _ => continue,
+        };
         let affiliate = affiliates.entry(jid.clone()).or_insert_with(|| Affiliate {
             jid,
             affiliation: "none".to_owned(),
             ..Affiliate::default()
         });
-        let default = match affiliate.affiliation.as_str() {
-            "none" if guests_are_muted => "visitor",
-            "none" | "member" => "participant",
-            _ => continue,
-        };
         affiliate.role = Some(role).filter(|it| it != default && it != "none");
     }
     Ok(affiliates

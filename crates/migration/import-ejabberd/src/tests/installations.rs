@@ -211,3 +211,29 @@ fn only_losses_for_users_need_action() {
     );
     assert!(report.warnings.iter().any(|it| it.contains("colour")));
 }
+
+#[test]
+fn a_role_is_kept_where_it_differs_from_that_of_the_affiliation() {
+    let jid = |user, domain| format!(r#"{{<<"{user}">>,<<"{domain}">>,<<>>}}"#);
+    let (member, of_domain, guest) = (jid("a", "h"), jid("b", "members"), jid("c", "h"));
+    let domain = jid("", "members");
+    for (role, expected) in [
+        ("visitor", &["a@h", "b@members"][..]),
+        ("participant", &["c@h"]),
+    ] {
+        let rows = format!(
+            "INSERT INTO muc_room (name, host, opts) VALUES ('r', 'conference.h', '[{{moderated,true}},{{members_by_default,false}},
+            {{affiliations,[{{{member},member}},{{{domain},member}}]}},
+            {{roles,[{{{member},{role}}},{{{of_domain},{role}}},{{{guest},{role}}}]}}]');"
+        );
+        let sink = read(&rows, &at_host()).unwrap();
+        let found = sink.records.iter().flat_map(|it| match it {
+            (.., Record::Room(RoomData::Room(room))) => room.affiliations.as_slice(),
+            _ => &[],
+        });
+        let with_role = found
+            .filter(|it| it.role.is_some())
+            .map(|it| it.jid.as_str());
+        assert_eq!(with_role.collect::<Vec<_>>(), expected, "{role}");
+    }
+}
