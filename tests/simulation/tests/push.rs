@@ -1,5 +1,6 @@
 //! Stand-ins for the push feature (XEP-0357) and for a push service that is sometimes away.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use rookery_delivery::{
@@ -29,6 +30,8 @@ pub(crate) struct SimulatedPush {
     context: Arc<RunContext>,
     process: Arc<NodeProcess>,
     pub(crate) inlet: Arc<OnceLock<Arc<dyn ServiceStanzaSink>>>,
+    /// Whether the node has closed the streams on which the service answers.
+    pub(crate) is_unheard: Arc<AtomicBool>,
 }
 
 impl SimulatedPush {
@@ -37,6 +40,7 @@ impl SimulatedPush {
             context: Arc::clone(context),
             process: Arc::clone(process),
             inlet: Arc::default(),
+            is_unheard: Arc::default(),
         }
     }
 }
@@ -115,7 +119,8 @@ impl DomainService for SimulatedPush {
         if let Some(number) =
             inspect::numbered(request, NOTIFICATION_ID_PREFIX).filter(|_| !self.process.is_dead())
         {
-            if self.context.is_push_service_away() {
+            // The actors of a frozen process keep running here, but a real one writes nothing.
+            if self.context.is_push_service_away() || self.process.is_frozen() {
                 self.context.record(Hazard::PushRefused);
                 self.context
                     .checker()
@@ -135,7 +140,9 @@ impl DomainService for SimulatedPush {
                 bytes: 1,
             };
             let permit = SenderCredit::new(load).take(load, Instant::now().into_std());
-            inlet.submit(vec![(result, None)], permit);
+            if !self.is_unheard.load(Ordering::Relaxed) {
+                inlet.submit(vec![(result, None)], permit);
+            }
         }
         inlet.written(request.kind);
         Ok(())

@@ -11,7 +11,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::homes::AccountRouter;
-use crate::shard::{ListHandovers, RestoreHandover, RestoreSession};
+use crate::shard::{HoldNotifications, ListHandovers, RestoreHandover, RestoreSession};
 
 /// The serialised sessions of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +93,13 @@ impl AccountRouter {
             self.shards.send_to_shard(home, wake)
         });
         join_all(wake).await;
+    }
+
+    /// Sends no more push notifications. Returns whether an earlier one awaits its answer.
+    pub(crate) async fn hold_notifications(&self) -> bool {
+        let shards = self.shards.all();
+        let answers = join_all(shards.iter().map(|shard| shard.send(HoldNotifications))).await;
+        answers.into_iter().flatten().any(|it| it)
     }
 
     /// The unfinished work of the accounts on this node.

@@ -16,6 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for other nodes to acknowledge everything sent to them.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long to wait for the answers to push notifications.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The listeners of a node that stops. Each step has its own timeout.
 pub trait ShutdownListeners {
     /// Waits until the clients' connections are closed.
@@ -84,6 +87,10 @@ impl Shutdown<'_> {
             None => self.until_sessions_have_ended().await,
         }
         listeners.close_clients().await;
+        // A notification whose answer is lost would be sent again.
+        self.wait.begin("the push services to answer");
+        let answers = until_idle(async || self.router.hold_notifications().await);
+        drop(timeout(PUSH_TIMEOUT.min(self.step_timeout()), answers).await);
         // Components receive the clients' unavailable presence first, and the accounts still handle what bounces.
         self.wait.begin("the component and s2s streams to close");
         listeners.close_servers().await;

@@ -54,8 +54,8 @@ pub(crate) enum Excuse {
     Crash(Breach),
     /// The crashed node had the account's actor or one of its sessions.
     OwnCrash(Breach),
-    /// The account's actor has just started.
-    Move(Breach),
+    /// A client has fetched the message from a new actor, and has not confirmed it.
+    UnconfirmedAgain(Breach),
 }
 
 #[derive(Debug, Default)]

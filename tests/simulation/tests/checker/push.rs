@@ -1,7 +1,6 @@
 //! Checks that the push service (XEP-0357) is told of each message that needs it, and only once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use rookery_extension::WakeableDevice;
 use rookery_stanza::payload::mucsub;
@@ -21,9 +20,6 @@ type DeviceMessage = (BareJid, u64, u64);
 
 /// A message in a notification, with its room and its id there.
 type NamedMessage = (DeviceMessage, Option<(BareJid, StoredMessageId)>);
-
-/// How long after its start an account's actor may wait for the state of the previous one.
-const MOVE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedPushes {
@@ -124,7 +120,7 @@ impl Checker {
             let Some(first) = self.pushes.taken.insert(key, Instant::now()) else {
                 continue;
             };
-            // A notification is repeated if its answer was lost, or if its message comes again to an actor that has not seen it.
+            // After a failure, a notification's answer may be lost, or its message may come again to a new actor.
             let began = self.pushes.began.get(&account).filter(|it| **it >= first);
             let is_resent = |(room, _): &(BareJid, _)| {
                 self.faults
@@ -133,16 +129,17 @@ impl Checker {
                         .faults
                         .excuse_by_crash_of(Breach::PushRepeated, room, Some(first))
             };
-            let is_allowed = self.pushes.is_new_again(&account, number, first)
-                || began.is_some() && room.as_ref().is_some_and(is_resent)
-                || self
-                    .faults
-                    .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
-                || self
-                    .faults
+            let is_allowed =
+                self.faults
                     .excuse_by_crash_of(Breach::PushRepeated, &account, Some(first))
-                || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
-                    && self.faults.count(Excuse::Move(Breach::PushRepeated));
+                    || self.pushes.is_new_again(&account, number, first)
+                        && self
+                            .faults
+                            .count(Excuse::UnconfirmedAgain(Breach::PushRepeated))
+                    || began.is_some() && room.as_ref().is_some_and(is_resent)
+                    || self
+                        .faults
+                        .excuse(Breach::PushRepeated, &[account.as_str()], Some(first));
             self.require(is_allowed, || {
                 format!("device {device} of {account} gets two pushes for message {number}")
             });

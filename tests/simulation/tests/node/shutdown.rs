@@ -103,6 +103,7 @@ impl ShutdownListeners for Node {
     async fn close_servers(&self) {
         self.until_written().await;
         self.disconnect_component();
+        self.services.push.is_unheard.store(true, Ordering::Relaxed);
     }
 
     async fn close_outbound(&self) {

@@ -63,6 +63,24 @@ fn a_node_stops_while_the_push_service_is_away() {
 }
 
 #[test]
+fn a_node_stops_while_notifications_arise() {
+    run_scenario(ONE_NODE, async |sim| {
+        let phone = subscriber(sim).await;
+        sim.stay_offline(phone);
+        sim.log_out(phone);
+        sim.settle(Duration::from_secs(1)).await;
+        sim.restart_all();
+        for _ in 0..40 {
+            sim.owner_posts(0);
+            sim.run_for(5).await;
+        }
+        sim.until_nodes_serve().await;
+        sim.settle(Duration::from_secs(90)).await;
+        sim.end_round().await;
+    });
+}
+
+#[test]
 fn a_load_fails_as_the_last_session_ends() {
     for setup in [ONE_NODE, CLUSTER] {
         run_scenario(setup, async |sim| {

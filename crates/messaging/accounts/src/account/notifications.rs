@@ -228,6 +228,11 @@ impl Account {
         self.push.untaken()
     }
 
+    /// Whether a push service has yet to answer a notification.
+    pub fn awaits_push_service(&self) -> bool {
+        self.push.awaits_answer()
+    }
+
     /// Passes an IQ reply from another account, service or server to push and to the features.
     pub(super) fn handle_external_reply(
         &mut self,

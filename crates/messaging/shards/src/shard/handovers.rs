@@ -5,13 +5,22 @@ use bytes::Bytes;
 use rookery_accounts::AccountInput;
 use rookery_stanza::BareJid;
 
-use super::{AccountWorkerActor, ListHandovers, RestoreHandover};
+use super::{AccountWorkerActor, HoldNotifications, ListHandovers, RestoreHandover};
+
+impl Handler<HoldNotifications> for AccountWorkerActor {
+    type Result = bool;
+
+    fn handle(&mut self, _: HoldNotifications, _: &mut Self::Context) -> bool {
+        self.local.dispatcher.is_stopping = true;
+        let mut slots = self.local.slots.watched();
+        slots.any(|it| it.home.account.awaits_push_service())
+    }
+}
 
 impl Handler<ListHandovers> for AccountWorkerActor {
     type Result = Vec<(BareJid, Bytes)>;
 
     fn handle(&mut self, _: ListHandovers, _: &mut Self::Context) -> Self::Result {
-        self.local.has_handed_over = true;
         let accounts = self.local.slots.watched().map(|it| &it.home.account);
         accounts
             .filter_map(|it| Some((it.jid().clone(), it.handover()?)))

@@ -38,8 +38,6 @@ pub(super) struct WorkerLocalAccounts {
     pub(super) unpersisted: BTreeSet<BareJid>,
     /// Accounts that failed to load and have queued inputs.
     pub(super) failed_loads: BTreeSet<BareJid>,
-    /// Whether the accounts' unfinished work is saved, so that only the next process may repeat it.
-    pub(super) has_handed_over: bool,
     pub(super) room_timers: super::timers::RoomTimers,
     /// Wall time at which handling of the current actor message began, in unix milliseconds.
     pub(super) now: u64,
@@ -122,7 +120,6 @@ impl WorkerLocalAccounts {
             ending: Vec::new(),
             unpersisted: BTreeSet::new(),
             failed_loads: BTreeSet::new(),
-            has_handed_over: false,
             room_timers: super::timers::RoomTimers::default(),
             now: 0,
             scratch: AccountInputOutcome::default(),

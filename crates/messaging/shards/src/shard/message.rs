@@ -194,6 +194,11 @@ pub(crate) struct ReportCrashedSession(pub(crate) Jid);
 #[rtype(result = "Vec<Jid>")]
 pub(crate) struct ListSessions;
 
+/// Tells a shard that stops to keep new push notifications for the next home. Returns whether an earlier one awaits its answer.
+#[derive(Debug, Message)]
+#[rtype(result = "bool")]
+pub(crate) struct HoldNotifications;
+
 /// Asks a shard that stops for the unfinished work of its accounts.
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<(BareJid, Bytes)>")]

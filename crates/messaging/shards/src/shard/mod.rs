@@ -59,10 +59,10 @@ pub(crate) use groups::SetGroups;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
-    CountSessions, FindSessionByJid, HasPendingClusterWork, ListHandovers, ListSessions, NodeDown,
-    NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreHandover, RestoreSession,
-    SessionConnected, SessionDetached, SessionMovedAway, SessionMovedHere, ShardStanzaBatch,
-    SubmitStanzas, SuspendSession, UnbindSession,
+    CountSessions, FindSessionByJid, HasPendingClusterWork, HoldNotifications, ListHandovers,
+    ListSessions, NodeDown, NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreHandover,
+    RestoreSession, SessionConnected, SessionDetached, SessionMovedAway, SessionMovedHere,
+    ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
 use remote::AccountToNodeRouter;
 pub(crate) use removal::AccountRemovalNotifier;

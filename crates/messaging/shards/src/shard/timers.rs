@@ -25,7 +25,7 @@ impl WorkerLocalAccounts {
 
     /// Tells the accounts whose deadlines have passed, unless they are busy.
     pub(super) fn pass_deadlines(&mut self) {
-        if self.has_handed_over {
+        if self.dispatcher.is_stopping {
             return;
         }
         let due = self.slots.watched().filter(|it| {

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::device::{Device, between};
 use super::{Fixture, LONG, ROOM, numbered, options};
+use crate::administration::fixture::run;
 use crate::components::connect_component;
 
 const COMPONENT: &str = "push.localhost";
@@ -22,7 +23,11 @@ fn field<'a>(push: &'a str, name: &str) -> &'a str {
 /// Answers the phone's next notification with a result or a temporary error, and returns its text and badge.
 async fn answer(service: &mut Device, is_taken: bool) -> String {
     let push = service.take(&["node='phone'"]).await;
-    let (id, to) = (between(&push, " id='", "'"), between(&push, " from='", "'"));
+    reply(service, &push, is_taken).await
+}
+
+async fn reply(service: &mut Device, push: &str, is_taken: bool) -> String {
+    let (id, to) = (between(push, " id='", "'"), between(push, " from='", "'"));
     let error = "<error type='wait'><resource-constraint xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error>";
     let (kind, content) = if is_taken {
         ("result", "")
@@ -36,8 +41,8 @@ async fn answer(service: &mut Device, is_taken: bool) -> String {
         .await;
     format!(
         "{} {}",
-        field(&push, "last-message-body"),
-        field(&push, "message-count")
+        field(push, "last-message-body"),
+        field(push, "message-count")
     )
 }
 
@@ -55,6 +60,37 @@ async fn a_refused_notification_is_repeated_until_it_is_taken() {
         .await
         .unwrap();
     fixture.expect_no_push(&["phone"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_notification_ends_with_a_ban_a_deletion_a_block_or_its_registration() {
+    let users = ["banned", "deleted", "blocking", "disabling"];
+    let mut fixture = Fixture::start(&[&users[..], &["phone"]].concat()).await;
+    let mut pushes = Vec::new();
+    for user in users {
+        fixture.subscriber(user).await.log_out().await;
+        fixture.owner.tell(user, "secret").await;
+        pushes.push(fixture.service.take(&[&format!("node='{user}'")]).await);
+    }
+    run(&fixture.server, "user ban banned@localhost");
+    run(&fixture.server, "user delete deleted@localhost");
+    let block = "<block xmlns='urn:xmpp:blocking'><item jid='owner@localhost'/></block>";
+    let disable = "<disable xmlns='urn:xmpp:push:0' jid='service@localhost/push'/>";
+    for (user, request) in [("blocking", block), ("disabling", disable)] {
+        let mut desk = Device::bound(&fixture.server, user, "desk").await;
+        desk.set("", request).await;
+        desk.log_out().await;
+    }
+    for push in pushes {
+        reply(&mut fixture.service, &push, false).await;
+    }
+
+    fixture.subscriber("phone").await.log_out().await;
+    fixture.owner.tell("phone", "later").await;
+    for is_taken in [false, false, true] {
+        assert_eq!(answer(&mut fixture.service, is_taken).await, "later 1");
+    }
+    fixture.service.expect_no("secret").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,6 +62,44 @@ fn an_absent_phone_and_its_temporary_room_expire_after_push_days() {
     assert_eq!(at_day(room, 130), (0, true));
 }
 
+#[test]
+fn a_phone_that_is_removed_for_overload_is_woken_from_the_refused_message_on() {
+    use rookery_stanza::payload::room_update::{RoomUpdate, follow_request};
+    for is_phone in [false, true] {
+        let mut fixture = open_room("");
+        fixture.send_as(1, &action((1, 0, 0)));
+        let (room, phone) = (
+            &mut fixture.home.room,
+            Jid::parse(&TestRoom::client(1)).unwrap(),
+        );
+        room.handle(follow_request(&phone, room.jid(), is_phone), None, 1_000);
+        for id in ["taken", "refused", "later"] {
+            let xml = format!(
+                "<message type='groupchat' id='{id}' to='{ROOM}'><body>hi</body></message>"
+            );
+            fixture.send_as(0, &xml);
+        }
+        let error = format!(
+            "<message type='error' id='refused' to='{ROOM}/n0'><error type='wait'>\
+             <resource-constraint xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
+        );
+        let sent = fixture.send_as(1, &error);
+        let missed = sent
+            .iter()
+            .filter_map(RoomUpdate::parse)
+            .flat_map(|it| it.1);
+        let ids: Vec<_> = missed.map(|it| it.id.unwrap().to_string()).collect();
+        assert_eq!(
+            ids,
+            if is_phone {
+                &["refused", "later"][..]
+            } else {
+                &[]
+            }
+        );
+    }
+}
+
 /// A room, and the state of its occupants' clients.
 pub(super) struct TestRoom {
     home: LoadedRoom,

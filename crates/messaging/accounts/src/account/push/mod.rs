@@ -227,6 +227,11 @@ impl Push {
         self.0.as_ref().map_or(0, |it| it.outbox.len())
     }
 
+    pub(super) fn awaits_answer(&self) -> bool {
+        let mut notifications = self.0.iter().flat_map(|it| it.outbox.iter());
+        notifications.any(|(_, it)| it.request.is_some())
+    }
+
     /// When a notification must be repeated, or the badges stored.
     pub(super) fn deadline(&self) -> Option<u64> {
         let state = self.0.as_ref()?;

@@ -31,6 +31,8 @@ pub(super) struct StanzaDispatcher {
     batches: Vec<Vec<RoutedStanzas>>,
     /// Whether a batch must be retried, because the mailbox of its shard was full.
     pub(super) is_waiting: bool,
+    /// Whether push services can no longer answer this node. The accounts then leave their unfinished work to the next home.
+    pub(super) is_stopping: bool,
     /// Follow-up work that this shard does before it takes its next actor message.
     pub(super) follow_ups: DeferredShardWorkQueue,
 }
@@ -48,6 +50,7 @@ impl StanzaDispatcher {
             clock,
             batches: Vec::new(),
             is_waiting: false,
+            is_stopping: false,
             follow_ups: DeferredShardWorkQueue::default(),
         }
     }

@@ -2,7 +2,8 @@
 
 use rookery_accounts::messages;
 use rookery_delivery::{FlowControlPermit, RoutedPayload, ServiceStanza, UnreachableReason};
-use rookery_stanza::{PresenceType, Stanza, StanzaDedupId};
+use rookery_extension::NOTIFICATION_ID_PREFIX;
+use rookery_stanza::{Jid, PresenceType, Stanza, StanzaDedupId};
 
 use super::StanzaDispatcher;
 
@@ -14,6 +15,9 @@ impl StanzaDispatcher {
         ingress: Option<StanzaDedupId>,
         permit: Option<&FlowControlPermit>,
     ) {
+        if self.is_stopping && is_notification(&stanza) {
+            return self.bounce(&stanza, &UnreachableReason::NotConnected.error(), permit);
+        }
         let outward = ServiceStanza::new(stanza, ingress, permit.cloned());
         if let Err(untaken) = self.tasks.shards.send_to_service(outward, &self.metrics) {
             let ServiceStanza { stanza, permit, .. } = untaken.service_stanza;
@@ -60,4 +64,10 @@ impl StanzaDispatcher {
             self.send_to_service(stanza.clone().with_to(to), None, permit);
         }
     }
+}
+
+fn is_notification(stanza: &Stanza) -> bool {
+    stanza.is_request()
+        && stanza.from.as_ref().is_some_and(Jid::is_bare)
+        && (stanza.id.as_deref()).is_some_and(|it| it.starts_with(NOTIFICATION_ID_PREFIX))
 }
