@@ -45,6 +45,7 @@ struct Spool {
 pub(crate) struct Waiting<'a> {
     /// The end of each spool.
     pub(crate) starts: &'a BTreeMap<String, u64>,
+    pub(crate) is_guessed: bool,
     pub(crate) sink: &'a mut dyn Sink,
     /// The first reading has reported everything.
     pub(crate) report: Report,
@@ -166,6 +167,10 @@ impl Sink for Waiting<'_> {
         {
             let what = "offline messages that use_mam_for_storage keeps in the archive";
             self.sink.report().count(what, 1);
+            if self.is_guessed {
+                let text = "use_mam_for_storage seems to be on; if it is not, add --ejabberd-config, or users get some messages again";
+                self.sink.report().warn(text);
+            }
             let message = OfflineMessage { order, time, xml };
             self.sink.record(owner, place, Record::Offline(message))?;
         }

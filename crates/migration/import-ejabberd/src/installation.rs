@@ -83,6 +83,7 @@ pub(crate) fn read_with(
         let (starts, report) = (&pending.waiting, Report::default());
         let mut waiting = Waiting {
             starts,
+            is_guessed: storage.is_none(),
             sink,
             report,
         };

@@ -148,8 +148,16 @@ fn waiting(spooled: &[u64], yaml: Option<&str>) -> Vec<String> {
         Record::Offline(message) => rookery_import_stream::parse_xml(&message.xml).ok(),
         _ => None,
     });
-    ids.map(|it| it.attribute("id").unwrap().to_owned())
-        .collect()
+    let ids: Vec<_> = ids
+        .map(|it| it.attribute("id").unwrap().to_owned())
+        .collect();
+    let warns = sink
+        .report
+        .warnings
+        .iter()
+        .any(|it| it.contains("seems to be on"));
+    assert_eq!(warns, yaml.is_none() && ids.len() > spooled.len());
+    ids
 }
 
 #[test]
