@@ -1,12 +1,17 @@
 //! Checks of carbon copies (XEP-0280 §7, §8).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rookery_stanza::{BareJid, StoredMessageId};
+use tokio::time::Instant;
 
 use super::Breach;
 use super::sessions::TrackedSession;
 use super::{Checker, StreamId};
+
+/// A message is settled at its account's home. Its copy may take this long from there to a session on another node.
+const LAST_HOP: Duration = Duration::from_millis(20);
 
 /// The sessions of one account that get a message or its carbon copy.
 #[derive(Debug, Default)]
@@ -18,6 +23,7 @@ pub(super) struct CarbonRecipients {
     /// Sessions that got the original.
     direct: BTreeSet<StreamId>,
     is_received: bool,
+    stored_at: Option<Instant>,
 }
 
 impl Checker {
@@ -42,6 +48,7 @@ impl Checker {
         let copied = self.copied.entry((account.clone(), number)).or_default();
         copied.expected = expected;
         copied.is_received = is_received;
+        copied.stored_at = Some(Instant::now());
     }
 
     /// Stops expecting that the session `stream` gets carbon copies of the messages that are still in flight. If `all`
@@ -52,7 +59,8 @@ impl Checker {
             // After the sender's node has crashed, the checker cannot tell whether a message is
             // still in flight, and assumes that it is.
             let is_in_flight = |it: &super::TrackedMessage| it.credit.is_none() || !it.is_settled();
-            if all || message.is_some_and(is_in_flight) {
+            let is_on_last_hop = copied.stored_at.is_some_and(|it| it.elapsed() < LAST_HOP);
+            if all || is_on_last_hop || message.is_some_and(is_in_flight) {
                 copied.expected.remove(&stream);
             }
         }
@@ -75,6 +83,13 @@ impl Checker {
     pub(super) fn handed_original(&mut self, account: &BareJid, number: u64, to: StreamId) {
         if let Some(copied) = self.copied.get_mut(&(account.clone(), number)) {
             copied.direct.insert(to);
+        }
+    }
+
+    /// Records that a session gets the message from the store, and so needs no copy.
+    pub(super) fn handed_stored(&mut self, account: &BareJid, number: u64, to: StreamId) {
+        if let Some(copied) = self.copied.get_mut(&(account.clone(), number)) {
+            copied.expected.remove(&to);
         }
     }
 

@@ -56,6 +56,8 @@ pub(crate) enum Excuse {
     OwnCrash(Breach),
     /// A client has fetched the message from a new actor, and has not confirmed it.
     UnconfirmedAgain(Breach),
+    /// The account's actor has just started.
+    Move(Breach),
 }
 
 #[derive(Debug, Default)]

@@ -357,10 +357,14 @@ impl Checker {
         }
         let is_delayed = stanza.has("delay", ns::DELAY);
         if let Some(row) = delivery.recovery.row() {
-            if !is_delayed {
+            if is_delayed {
+                self.handed_stored(&account, number, to);
+                hazards.extend(
+                    self.is_addressee(&account, row, to)
+                        .then_some(Hazard::NewMessageDuringReplay),
+                );
+            } else {
                 self.handed_original(&account, number, to);
-            } else if self.is_addressee(&account, row, to) {
-                hazards.push(Hazard::NewMessageDuringReplay);
             }
             self.row_handed((&account, to), (number, row, is_delayed), disk);
             // A message to the full JID may have been routed before the session's latest presence took effect, and

@@ -1,6 +1,7 @@
 //! Checks that the push service (XEP-0357) is told of each message that needs it, and only once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rookery_extension::WakeableDevice;
 use rookery_stanza::payload::mucsub;
@@ -20,6 +21,9 @@ type DeviceMessage = (BareJid, u64, u64);
 
 /// A message in a notification, with its room and its id there.
 type NamedMessage = (DeviceMessage, Option<(BareJid, StoredMessageId)>);
+
+/// How long after its start an account's actor may wait for the state of the previous one.
+const MOVE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedPushes {
@@ -139,7 +143,9 @@ impl Checker {
                     || began.is_some() && room.as_ref().is_some_and(is_resent)
                     || self
                         .faults
-                        .excuse(Breach::PushRepeated, &[account.as_str()], Some(first));
+                        .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
+                    || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
+                        && self.faults.count(Excuse::Move(Breach::PushRepeated));
             self.require(is_allowed, || {
                 format!("device {device} of {account} gets two pushes for message {number}")
             });

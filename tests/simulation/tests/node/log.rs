@@ -329,7 +329,7 @@ impl MessageLog for FaultyLog {
     ) -> StoreReturn<MessageLogScanResult> {
         match scan {
             MessageLogScan::Owed { after } => self.scan_owed(account, after, limit).await,
-            // Only a session that is behind reads a room's log between two bounds.
+            // A room's log is read between two bounds for a session that is behind, and after a crash.
             MessageLogScan::Archive {
                 after: Some(_),
                 before: Some(_),
@@ -342,6 +342,7 @@ impl MessageLog for FaultyLog {
                     && (self.context).with_rng("catch up", account, |rng| rng.below(4) == 0);
                 self.process.until_running().await;
                 if fails {
+                    self.context.checker().store_fails(account, false);
                     Err(StoreFault::error())
                 } else {
                     page

@@ -67,6 +67,8 @@ fn a_phone_that_is_removed_for_overload_is_woken_from_the_refused_message_on() {
     use rookery_stanza::payload::room_update::{RoomUpdate, follow_request};
     for is_phone in [false, true] {
         let mut fixture = open_room("");
+        // A message's id gives its time, which must be after the join.
+        fixture.rows = 1 << 40;
         fixture.send_as(1, &action((1, 0, 0)));
         let (room, phone) = (
             &mut fixture.home.room,

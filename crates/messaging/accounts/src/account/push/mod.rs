@@ -186,22 +186,13 @@ impl Push {
         request: Option<SentRequest>,
         now: u64,
     ) {
-        let first = notices
-            .iter()
-            .filter_map(|it| it.position)
-            .map(|it| it.order)
-            .min();
+        let positions = notices.iter().filter_map(|it| it.position).collect();
         if let Some(&last) = notices
             .iter()
             .rfind(|it| it.is_message())
             .or(notices.last())
         {
-            (self.state().outbox).sent(
-                device,
-                (last.clone(), first.unwrap_or(u64::MAX)),
-                request,
-                now,
-            );
+            (self.state().outbox).sent(device, (last.clone(), positions), request, now);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Keeps the latest notification of each device until its push service has taken it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::notice::{Notice, Position};
 
@@ -12,6 +12,8 @@ const MAX_AGE_MS: u64 = 60 * 60_000;
 /// A notification is repeated once if its service is silent for this long. One for another server may wait a minute for a stream.
 const LOCAL_TIMEOUT_MS: u64 = 15_000;
 const REMOTE_TIMEOUT_MS: u64 = 75_000;
+/// Beyond this many messages, a notification remembers only the first of each log.
+const MAX_COVERED: usize = 256;
 /// Maximum remembered answers to unknown requests.
 const MAX_EARLY_ANSWERS: usize = 16;
 
@@ -27,8 +29,8 @@ pub(super) struct Outbox {
 #[derive(Clone, Debug)]
 pub(super) struct Notification {
     pub(super) notice: Notice,
-    /// The sort key of the oldest message for which it stands.
-    pub(super) first: u64,
+    /// The messages for which it stands, each with the id of its request, in the order of those.
+    pub(super) covers: Vec<(Box<str>, Position)>,
     pub(super) created: u64,
     /// `None` after an error.
     pub(super) request: Option<SentRequest>,
@@ -64,17 +66,26 @@ impl Outbox {
     pub(super) fn sent(
         &mut self,
         device: u64,
-        (notice, first): (Notice, u64),
+        (notice, positions): (Notice, Vec<Position>),
         request: Option<SentRequest>,
         now: u64,
     ) {
         let slot = self.devices.entry(device).or_default();
-        let before = slot.take();
+        let mut before = slot.take();
+        let mut covers = before
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.covers))
+            .unwrap_or_default();
+        let id = request.as_ref().map(|it| it.id.clone()).unwrap_or_default();
+        covers.extend(positions.into_iter().map(|it| (id.clone(), it)));
+        if covers.len() > MAX_COVERED {
+            let mut logs = BTreeSet::new();
+            covers.retain(|(_, it)| logs.len() < MAX_COVERED && logs.insert(it.log));
+        }
         let repeated = before
             .as_ref()
             .filter(|it| !notice.is_new && it.notice.position == notice.position);
         let (created, is_last) = repeated.map_or((now, false), |it| (it.created, it.is_last));
-        let first = before.as_ref().map_or(first, |it| it.first.min(first));
         let failing_since = before.as_ref().and_then(|it| it.failing_since);
         // A request to connect must not replace a message, which wakes the device too.
         let notice = before
@@ -85,7 +96,7 @@ impl Outbox {
                 is_new: false,
                 ..notice
             },
-            first,
+            covers,
             created,
             request,
             due: None,
@@ -97,6 +108,11 @@ impl Outbox {
     /// Any error counts as temporary. After a permanent one, the feature removes the device.
     pub(super) fn answered(&mut self, id: &str, is_taken: bool, now: u64) {
         let is_asked = |it: &Notification| it.request.as_ref().is_some_and(|it| *it.id == *id);
+        // A later notification may have replaced the one that is taken.
+        for it in self.devices.values_mut().flatten().filter(|_| is_taken) {
+            let last = it.covers.iter().rposition(|it| *it.0 == *id);
+            it.covers.drain(..last.map_or(0, |it| it + 1));
+        }
         let mut slots = self.devices.values_mut();
         let Some(slot) = slots.find(|it| it.as_ref().is_some_and(is_asked)) else {
             self.early_answers.truncate(MAX_EARLY_ANSWERS - 1);
@@ -127,15 +143,14 @@ impl Outbox {
         }
     }
 
-    /// Ends the notifications of the other devices, once their services have answered. Returns the refused ones, with their
-    /// first sort keys.
-    pub(super) fn retain(&mut self, stays: impl Fn(u64) -> bool) -> Vec<(u64, u64)> {
+    /// Ends the notifications of the other devices, once their services have answered. Returns the refused messages.
+    pub(super) fn retain(&mut self, stays: impl Fn(u64) -> bool) -> Vec<(u64, Position)> {
         let mut refused = Vec::new();
         for (device, slot) in self.devices.iter_mut().filter(|(it, _)| !stays(**it)) {
-            refused.extend(
-                slot.take_if(|it| it.request.is_none())
-                    .map(|it| (*device, it.first)),
-            );
+            if let Some(it) = slot.take_if(|it| it.request.is_none()) {
+                let covered = it.covers.into_iter().map(|it| it.1);
+                refused.extend(covered.chain(it.notice.position).map(|it| (*device, it)));
+            }
             if let Some(unanswered) = slot {
                 unanswered.is_last = true;
             }

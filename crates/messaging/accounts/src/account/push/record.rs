@@ -93,8 +93,8 @@ struct NotificationRecord {
     failing_since: Option<u64>,
     #[prost(bool, tag = "8")]
     is_last: bool,
-    #[prost(uint64, tag = "9")]
-    first: u64,
+    #[prost(message, repeated, tag = "10")]
+    covers: Vec<PositionRecord>,
 }
 
 impl VersionedRecord for BadgeRecord {
@@ -145,7 +145,9 @@ impl NotificationRecord {
         Self {
             device,
             notice: Some(NoticeRecord::of(&it.notice)),
-            first: it.first,
+            covers: (it.covers.iter())
+                .map(|&(_, Position { order, log })| PositionRecord { device, log, order })
+                .collect(),
             created: it.created,
             request: it.request.as_ref().map(|it| it.id.to_string()),
             is_remote: it.request.as_ref().is_some_and(|it| it.is_remote),
@@ -159,7 +161,9 @@ impl NotificationRecord {
         let is_remote = self.is_remote;
         let notification = Notification {
             notice: self.notice?.into_notice()?,
-            first: self.first,
+            covers: (self.covers.into_iter())
+                .map(|PositionRecord { log, order, .. }| (Box::default(), Position { order, log }))
+                .collect(),
             created: self.created,
             request: self.request.map(|id| SentRequest {
                 id: id.into(),

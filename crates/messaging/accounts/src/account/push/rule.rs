@@ -96,10 +96,10 @@ impl Rule {
         self.positions.retain(|(device, _), _| stays(*device));
     }
 
-    /// Moves a device's positions back before this sort key.
-    pub(super) fn rewind(&mut self, device: u64, first: u64) {
-        for (_, order) in self.positions.range_mut((device, 0)..=(device, u64::MAX)) {
-            *order = first.saturating_sub(1).min(*order);
+    /// Moves a device's position back before this message.
+    pub(super) fn rewind(&mut self, device: u64, first: Position) {
+        if let Some(order) = self.positions.get_mut(&(device, first.log)) {
+            *order = first.order.saturating_sub(1).min(*order);
         }
     }
 

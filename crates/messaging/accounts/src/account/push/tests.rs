@@ -225,3 +225,18 @@ fn a_badge_is_stored_and_ends_when_the_device_is_back() {
         Some(AccountRecordWrite::Remove { .. })
     ));
 }
+
+#[test]
+fn a_taken_notification_counts_although_a_refused_one_has_replaced_it() {
+    for (later, order) in [chat, said].into_iter().zip([6, 4]) {
+        let mut push = notified_of([chat(5)]);
+        push.add(later(order));
+        assert_eq!(notify(&mut push, DeviceState::Absent, Reach::None), [order]);
+        push.answered("5", true, 0);
+        push.answered(&order.to_string(), false, 0);
+        assert!(notify(&mut push, DeviceState::Online, Reach::None).is_empty());
+        push.add(chat(5));
+        push.add(later(order));
+        assert_eq!(notify(&mut push, DeviceState::Absent, Reach::None), [order]);
+    }
+}
