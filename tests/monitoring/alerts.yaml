@@ -368,6 +368,15 @@ RookeryReplicasMissing:
   silent:  # one failover
     'rookery_store_degraded_writes_total{backend="redis"}': 0+0x15 9x5
 
+RookeryStoreConnectionsLow:
+  after: 20m
+  fires:
+    'rookery_postgres_server_connections': 85x20
+    'rookery_postgres_server_connection_limit': 97x20
+  silent:
+    'rookery_postgres_server_connections': 40x10 90x4 40x5
+    'rookery_postgres_server_connection_limit': 97x20
+
 RookeryStoreMaintenanceFailing:
   after: 1h
   fires:

@@ -62,6 +62,15 @@ groups:
           summary: Too few replicas of the store acknowledge writes
           description: 'Writes of {{ $labels.job }} are not acknowledged by enough Redis replicas or PostgreSQL standbys.'
           runbook_url: https://runbooks.example.com/rookery/RookeryReplicasMissing.md
+      - alert: RookeryStoreConnectionsLow
+        expr: max by (namespace, job) (rookery_postgres_server_connections / (rookery_postgres_server_connection_limit > 0)) > 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: PostgreSQL is running out of connections
+          description: '{{ $value | humanizePercentage }} of the connections to the store of {{ $labels.job }} are taken.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryStoreConnectionsLow.md
       - alert: RookeryStoreMaintenanceFailing
         expr: sum by (namespace, job) (increase(rookery_postgres_maintenance_failures_total[30m])) > 2
         for: 30m

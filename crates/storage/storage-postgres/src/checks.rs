@@ -18,7 +18,10 @@ pub(crate) const SERVER_STATE: &str = "
         current_setting('default_transaction_isolation') = 'read committed',
         pg_has_role('pg_read_all_stats', 'USAGE'),
         'public' = ANY (current_schemas(false)) AND (
-            SELECT has_schema_privilege('public', oid, 'CREATE') FROM pg_namespace WHERE nspname = 'public')";
+            SELECT has_schema_privilege('public', oid, 'CREATE') FROM pg_namespace WHERE nspname = 'public'),
+        (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE datid IS NOT NULL AND usesysid IS NOT NULL),
+        current_setting('max_connections')::bigint - current_setting('superuser_reserved_connections')::bigint
+            - coalesce(current_setting('reserved_connections', true)::bigint, 0)";
 
 /// The state of a PostgreSQL server, as read by a health check.
 #[derive(Clone, Debug)]
@@ -35,6 +38,9 @@ pub(crate) struct ServerState {
     sees_positions: bool,
     /// Whether every role may create functions that this session would find. Happens only behind a pooler.
     has_open_search_path: bool,
+    /// The connections of all clients, and how many the server grants to ordinary roles.
+    pub(crate) connections: i64,
+    pub(crate) connection_limit: i64,
 }
 
 impl ServerState {
@@ -50,7 +56,14 @@ impl ServerState {
             reads_committed: column(row, 7)?,
             sees_positions: column(row, 8)?,
             has_open_search_path: column(row, 9)?,
+            connections: column(row, 10)?,
+            connection_limit: column(row, 11)?,
         })
+    }
+
+    /// Whether four fifths of the server's connections are taken.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections * 5 >= self.connection_limit * 4
     }
 
     /// Why the node must not be ready with this primary, and what to do.
@@ -125,6 +138,8 @@ mod tests {
             reads_committed: true,
             sees_positions: true,
             has_open_search_path: false,
+            connections: 3,
+            connection_limit: 97,
         };
         change(&mut state);
         state

@@ -20,6 +20,8 @@ pub(crate) struct PostgresMetrics {
     pub(crate) maintenance_failures: Counter,
     pub(crate) lost_writes: Counter,
     pub(crate) refused_connections: Counter,
+    pub(crate) server_connections: Gauge,
+    pub(crate) connection_limit: Gauge,
     pub(crate) locked_appends: Gauge,
     pub(crate) partitions: Gauge,
 }
@@ -47,6 +49,14 @@ impl PostgresMetrics {
             refused_connections: registry.counter(
                 "postgres_refused_connections_total",
                 "Connections refused by a connection limit. The node shares those that it has.",
+            ),
+            server_connections: registry.gauge(
+                "postgres_server_connections",
+                "Connections of all clients to the PostgreSQL primary.",
+            ),
+            connection_limit: registry.gauge(
+                "postgres_server_connection_limit",
+                "The primary's `max_connections`, less the reserved ones.",
             ),
             locked_appends: registry.gauge(
                 "postgres_locked_appends",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_storage::StoreError;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::checks::{SERVER_STATE, ServerState};
@@ -15,6 +15,7 @@ use crate::config::PostgresDurability;
 use crate::connection::{ConnectTarget, Connection, Connector};
 use crate::failure::Failure;
 use crate::metrics::{PostgresBackendLabel::Postgres, PostgresMetrics};
+use crate::pool::ConnectionPool;
 use crate::schema::{self, OLDEST_READABLE_VERSION, SCHEMA_VERSION};
 use crate::statement::{Statement, only, value};
 use crate::status::{Primary, PrimaryStatus};
@@ -23,6 +24,11 @@ use crate::status::{Primary, PrimaryStatus};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between health checks.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// After this time without use, a connection is closed: normally, and while the server has few left.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+const CROWDED_IDLE_TIME: Duration = Duration::from_secs(2);
+/// For how long a server counts as crowded after it was found so.
+const CROWDED_TIME: Duration = Duration::from_secs(300);
 /// Time limit for migrating the schema, including the wait for another node's migration.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -32,6 +38,9 @@ pub(crate) struct PrimaryMonitor {
     connector: Arc<Connector>,
     status: Arc<PrimaryStatus>,
     metrics: PostgresMetrics,
+    pool: ConnectionPool,
+    /// When the server was last found crowded.
+    crowded_at: Option<Instant>,
     watched: Option<WatchedHost>,
     /// Whether a primary was ever in use. From then on a newer schema is accepted, for rolling upgrades.
     has_connected: bool,
@@ -55,12 +64,14 @@ impl PrimaryMonitor {
     pub(crate) fn new(
         connector: Arc<Connector>,
         status: Arc<PrimaryStatus>,
-        metrics: PostgresMetrics,
+        pool: ConnectionPool,
     ) -> Self {
         Self {
             connector,
             status,
-            metrics,
+            metrics: pool.metrics().clone(),
+            pool,
+            crowded_at: None,
             watched: None,
             has_connected: false,
             is_emptied: false,
@@ -76,7 +87,28 @@ impl PrimaryMonitor {
                 () = self.status.check_requested.notified() => {}
             }
             self.check().await;
+            self.give_connections_back();
         }
+    }
+
+    /// Closes idle connections, and sooner while other nodes may need them.
+    fn give_connections_back(&mut self) {
+        let Some(WatchedHost { state, .. }) = &self.watched else {
+            return;
+        };
+        let (connections, limit) = (state.connections, state.connection_limit);
+        self.metrics.server_connections.set(connections);
+        self.metrics.connection_limit.set(limit);
+        self.crowded_at.take_if(|it| it.elapsed() > CROWDED_TIME);
+        if state.is_crowded() && self.crowded_at.replace(Instant::now()).is_none() {
+            tracing::warn!(
+                connections,
+                limit,
+                "PostgreSQL is running out of connections; raise max_connections before you add nodes"
+            );
+        }
+        self.pool
+            .close_idle(self.crowded_at.map_or(IDLE_TIME, |_| CROWDED_IDLE_TIME));
     }
 
     /// Checks the primary once. If it is lost or has a fault, looks for a better one.

@@ -78,6 +78,11 @@ impl ConnectionPool {
         }))
     }
 
+    /// Closes the connections that no kind of work has taken for this long.
+    pub(crate) fn close_idle(&self, time: Duration) {
+        drop(self.connections.retain(|_, it| it.last_used() < time));
+    }
+
     pub(crate) fn config(&self) -> &PostgresConfig {
         &self.connections.manager().connector.config
     }

@@ -129,10 +129,9 @@ impl PostgresStore {
         });
         connector.targets().await?;
         let status = Arc::<PrimaryStatus>::default();
-        let mut monitor =
-            PrimaryMonitor::new(Arc::clone(&connector), Arc::clone(&status), metrics.clone());
-        let manager = ConnectionManager::new(connector, Arc::clone(&status), metrics);
+        let manager = ConnectionManager::new(Arc::clone(&connector), Arc::clone(&status), metrics);
         let [readers, writers, appends] = ConnectionPool::with_shares(manager, sizes)?;
+        let mut monitor = PrimaryMonitor::new(connector, Arc::clone(&status), readers.clone());
         // `Database::places` is the limit. A task that has given up its place may still be counted here for a moment.
         let places = config.queue.get().saturating_mul(2).saturating_add(1024);
         let statements = TaskScope::new("postgres-statements", runtime, places);

@@ -232,3 +232,23 @@ async fn all_kinds_of_work_share_the_connections_that_the_role_may_have() {
     };
     join_all((0..50).map(work)).await;
 }
+
+#[tokio::test]
+#[ignore = "cluster tier"]
+async fn idle_stores_leave_connections_for_further_ones() {
+    let mut server = Postgres::start().unwrap();
+    server.sql("ALTER SYSTEM SET max_connections = 16").unwrap();
+    server.stop();
+    server.restart().unwrap();
+    let mut stores = Vec::new();
+    // Each has a connection for its health checks, and would keep at least one more.
+    for _ in 0..9 {
+        let store = open(&config(&server)).await;
+        until_healthy(&store).await;
+        let users: Vec<_> = (0..30).map(user).collect();
+        for tail in join_all(users.iter().map(|it| store.tail(it))).await {
+            tail.unwrap();
+        }
+        stores.push(store);
+    }
+}
