@@ -50,7 +50,8 @@ pub(crate) async fn run(member: Arc<RaftMember>, metrics: ClusterMetrics, direct
             .iter()
             .map(|(id, it)| (id, it.run, it.state))
             .collect();
-        if look.is_multiple_of(SAMPLES_PER_PEER_POLL) || runs != asked {
+        if look.is_multiple_of(SAMPLES_PER_PEER_POLL * poll_spacing(members.len())) || runs != asked
+        {
             asked = runs;
             let before = std::mem::replace(&mut up, poll_peers(&member, &metrics).await);
             log_reachability(&members, &before, &up);
@@ -72,6 +73,11 @@ pub(crate) async fn run(member: Arc<RaftMember>, metrics: ClusterMetrics, direct
             return;
         }
     }
+}
+
+/// The factor by which a cluster of this size lengthens the interval of a measurement between all pairs of nodes.
+pub(crate) fn poll_spacing(nodes: usize) -> u32 {
+    u32::try_from(nodes / 5).unwrap_or(u32::MAX).clamp(1, 6)
 }
 
 /// Sets the metrics of the Raft state and log positions.

@@ -8,10 +8,11 @@ use rookery_delivery::{
     StanzaAndByteCount,
 };
 use rookery_stanza::Jid;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::PeerForwarder;
 use super::metrics::ForwardingProbeResult;
+use crate::monitor::poll_spacing;
 
 /// Interval between the probes that measure the round-trip time to each other node.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,11 +45,11 @@ impl PeerForwarder {
     /// Periodically measures the round-trip time to each node that `others` returns.
     #[expect(clippy::infinite_loop, reason = "its scope ends it")]
     pub(crate) async fn probe_all(&self, others: impl Fn() -> Vec<NodeId>) {
-        let mut rounds = interval(PROBE_INTERVAL);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            rounds.tick().await;
-            join_all(others().into_iter().map(|node| self.probe(node))).await;
+            let nodes = others();
+            let pause = sleep(PROBE_INTERVAL * poll_spacing(nodes.len() + 1));
+            join_all(nodes.into_iter().map(|node| self.probe(node))).await;
+            pause.await;
         }
     }
 

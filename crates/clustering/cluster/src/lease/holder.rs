@@ -15,7 +15,8 @@ use tonic::Code;
 
 use super::timeout::FailureTimeout;
 use super::{
-    LeaseMember, LeasePeer, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER, is_declared_dead,
+    LEARNER_INTERVAL, LeaseMember, LeasePeer, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER,
+    is_declared_dead,
 };
 
 /// Another node that this node asks to renew its lease (its time-limited permission to serve clients).
@@ -50,6 +51,8 @@ struct LeaseRenewalReplies {
     /// The last reply from each peer process.
     last: BTreeMap<NodeProcessId, LeaseRenewalReply>,
     last_tick: Option<Duration>,
+    /// When to ask the learners again.
+    next_round: Duration,
 }
 
 /// Keeps renewing the lease of this node process (`own`), until the process is declared dead.
@@ -89,12 +92,10 @@ pub async fn run(
                 if member.leases().grant_own_lease(own, timeout, member.now()) {
                     answers.granted.insert(member.id().0, member.now());
                 }
-                for (id, other) in members.iter() {
-                    let Some(run) = other.run.map(|run| run.run_id) else { continue };
-                    if run != own && asked.insert(run) {
-                        answers.last_answered.entry(run).or_insert_with(|| member.now());
-                        let peer = LeaseRenewalPeer { id: id.0, run };
-                        under_way.push(request_renewal(member, own, peer, Arc::clone(&other.address), timeout));
+                for (peer, address) in answers.due_peers(member, &members) {
+                    if peer.run != own && asked.insert(peer.run) {
+                        answers.last_answered.entry(peer.run).or_insert_with(|| member.now());
+                        under_way.push(request_renewal(member, own, peer, address, timeout));
                     }
                 }
                 *member.leases().unreachable.lock() = answers.unreachable(member.now());
@@ -200,6 +201,32 @@ impl LeaseRenewalReplies {
                 *last = now.min(*last + pause);
             }
         }
+    }
+
+    /// The peers to ask in this tick, with their addresses.
+    ///
+    /// The leader asks all. So it never misses a frozen learner before its followers do, which would look like a partition.
+    fn due_peers(
+        &mut self,
+        member: &dyn LeaseMember,
+        members: &ClusterMembers,
+    ) -> Vec<(LeaseRenewalPeer, Arc<str>)> {
+        let (voters, now) = (member.voter_sets(), member.now());
+        let is_round = now >= self.next_round;
+        if is_round {
+            self.next_round = now + LEARNER_INTERVAL.saturating_sub(RENEW_INTERVAL / 2);
+        }
+        let asks_all = is_round || member.leads();
+        let due = members.iter().filter_map(|(id, other)| {
+            let peer = LeaseRenewalPeer {
+                id: id.0,
+                run: other.run?.run_id,
+            };
+            let is_learner = self.last.get(&peer.run) == Some(&LeaseRenewalReply::NoVote)
+                && !voters.iter().any(|set| set.contains(&id.0));
+            (asks_all || !is_learner).then(|| (peer, Arc::clone(&other.address)))
+        });
+        due.collect()
     }
 
     fn record(&mut self, peer: LeaseRenewalPeer, sent: Duration, reply: LeaseRenewalReply) {

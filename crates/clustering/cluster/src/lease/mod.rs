@@ -38,6 +38,9 @@ use timeout::FailureTimeout;
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Interval between a follower's requests to a learner that answers. They only test the connection.
+const LEARNER_INTERVAL: Duration = Duration::from_secs(4);
+
 /// Timeout of a lease RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
