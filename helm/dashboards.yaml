@@ -785,6 +785,12 @@ node:
         queries:
           refused connections: sum(increase(rookery_postgres_refused_connections_total[30m]))
           lost writes: sum(increase(rookery_postgres_lost_writes_total[30m]))
+      - title: PostgreSQL connections
+        question: What fraction of the primary's connections is taken, by all its clients?
+        unit: percentunit
+        thresholds: {warning: '> 0.8', alert: RookeryStoreConnectionsLow}
+        queries:
+          taken: max(rookery_postgres_server_connections / (rookery_postgres_server_connection_limit > 0))
       - title: Store reconnects
         question: How often does a node reconnect to PostgreSQL or Redis?
         unit: ops
@@ -1178,6 +1184,22 @@ cluster:
         unit: bytes
         queries:
           '{{instance}}': rookery_routing_table_bytes
+    Scaling:
+      - title: Sessions by node
+        question: Is the load even?
+        unit: short
+        queries:
+          '{{instance}}': sum by (instance) (rookery_sessions)
+      - title: Automatic rebalancing
+        question: How many nodes are in each state?
+        unit: short
+        queries:
+          '{{state}}': sum by (state) (rookery_rebalance_state)
+      - title: Intended nodes
+        question: How many nodes should the cluster have, according to its leader?
+        unit: short
+        queries:
+          nodes: max(rookery_cluster_intended_nodes)
     Draining:
       - title: Sessions to drain
         question: How many sessions does a draining node still have?

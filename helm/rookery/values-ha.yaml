@@ -2,6 +2,8 @@
 # `monitoring`, and a store: either PostgreSQL (see values-cloudnativepg.yaml), or a Redis with two replicas, named in
 # `config.store.redis.urls`.
 replicaCount: 3
+# Takes effect with `autoscaling.enabled`.
+autoscaling: {scaleDown: true}
 config:
   store: {kind: redis}
   # Half of the timeout is spent moving sessions to other pods, at 500 per second: 60000 sessions here.

@@ -373,11 +373,16 @@ spread:
   zones: ScheduleAnyway
 
 autoscaling:
-  # -- Scale up on the connection count. It never scales down, because a removed pod is listed as down until it is
-  # decommissioned. Enable it at install time: on a running release, Kubernetes first scales down to one pod.
+  # -- Add pods as the load grows, and move sessions to them. See [Scaling](../../docs/operations/scaling.md).
   enabled: false
-  # -- `hpa` needs a metrics adapter that serves the pod metric `rookery_connections`; `keda` queries Prometheus.
+  # -- Also remove pods, one at a time. The pods then get the right to read their number from the Kubernetes API.
+  scaleDown: false
+  # -- `hpa` creates a HorizontalPodAutoscaler, and `keda` a ScaledObject.
   kind: hpa
+  # -- `connections`, `cpu` or both. With `hpa`, `connections` needs a metrics adapter that serves the pod metric `rookery_connections`.
+  signals: [connections]
+  # -- The target CPU use, in percent of `resources.requests.cpu`.
+  cpuPercent: 50
   # -- Minimum number of pods.
   minReplicas: 3
   # -- Maximum number of pods.
@@ -385,8 +390,10 @@ autoscaling:
   # -- The target number of connections per pod. 0 derives it from the memory limit, with room for the clients of a pod that fails:
   # 12000 for 1 GiB, and at most 50000.
   connectionsPerPod: 0
-  # -- Prometheus URL, for `keda`.
+  # -- Prometheus URL, for `keda` with `connections`.
   prometheusUrl: ""
+  # -- Merged into the autoscaler's `behavior`, which sets its waits.
+  behavior: {}
 
 networkPolicy:
   # -- Create a NetworkPolicy that allows only the required ingress and egress traffic.
@@ -442,7 +449,7 @@ tests:
 podAnnotations: {}
 # -- Pod labels.
 podLabels: {}
-# -- The service account of the pods and the backup jobs. The server needs one only as its identity for a bucket.
+# -- The service account of the pods and the backup jobs. The server needs one as its identity for a bucket, and uses it for `autoscaling.scaleDown`.
 serviceAccountName: ""
 serviceAccount:
   # -- Create the service account. Its name is `serviceAccountName`, or else that of the StatefulSet.

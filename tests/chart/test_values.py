@@ -26,6 +26,7 @@ SAMPLES = {
 SPECIAL = {
     ("patches",): [[{"kind": "StatefulSet", "merge": {"spec": {"replicas": 77}}}]],
     ("configCheck", "skipPaths"): [["/etc/rookery/tls"]],
+    ("autoscaling", "signals"): [["cpu"]],
     ("backup", "keep"): [{"daily": 77}],
     ("extraEnvFrom",): [[{"secretRef": {"name": "sample"}}]],
 }
@@ -122,7 +123,7 @@ class Values(unittest.TestCase):
         added += ["updateStrategy", "minReadySeconds", "revisionHistoryLimit", "startupProbe", "livenessProbe", "readinessProbe"]
         added += ["podSecurityContext", "securityContext", "topologySpreadConstraints", "dnsConfig", "hostAliases", "extraEnvFrom"]
         added += ["backup.keep", "backup.deadlineSeconds", "backup.maxAgeHours", "backup.podLabels", "storeKey.key", "service.xmpp.nodePorts"]
-        added += ["changeStoreTo"]
+        added += ["changeStoreTo", "autoscaling.cpuPercent", "autoscaling.behavior"]
         absent = [f"--set={it}=null" for it in added]
         for profile in VALUES:
             with self.subTest(profile=profile):

@@ -78,10 +78,10 @@ class Context:
         self.reusable = True
         return release
 
-    def start_load(self) -> Load:
+    def start_load(self, load: Load | None = None) -> Load:
         if self._load is None:
             assert self.release
-            self._load = Load(self.release.endpoint, self.settings.clients)
+            self._load = load or Load(self.release.endpoint, self.settings.clients)
             tally, problems = self._load.settle()
             require(not problems, f"the clients cannot chat: {problems}, {dict(tally.disconnects)}")
         return self._load
@@ -97,8 +97,11 @@ class Context:
         return next(node for node in self.nodes if node.name == name)
 
     @contextmanager
-    def step(self, name: str, expect: Expect) -> Iterator[None]:
-        """Times the body, and then checks pods, messages and cluster status. Raises `Failure` with all problems."""
+    def step(self, name: str, expect: Expect, more: Load | None = None) -> Iterator[None]:
+        """Times the body, and then checks pods, messages and cluster status. Raises `Failure` with all problems.
+
+        `more` is a second load, which the scenario starts and stops.
+        """
         assert self.release
         log(f"{self.scenario}: {name}")
         step = Step(self.scenario, name)
@@ -115,18 +118,21 @@ class Context:
         if self._load:
             step.tally, problems = self._load.settle()
             step.problems += problems + message_problems(step.tally, expect)
+        if more:
+            tally, problems = more.settle()
+            step.problems += problems + message_problems(tally, expect)
         if finished and self.release.profile is HA and expect.pods:
-            step.problems += self._status_problems(self.release, expect)
+            step.problems += self._status_problems(self.release, expect, more.clients if more else 0)
         step.seconds_to_ready = [start.seconds_to_ready for start in observation.starts]
         step.problems += pod_problems(observation, expect)
         require(not step.problems, f"{name}: {'; '.join(step.problems)}")
 
-    def _status_problems(self, release: Release, expect: Expect) -> list[str]:
+    def _status_problems(self, release: Release, expect: Expect, more_clients: int) -> list[str]:
         serving = {name: pod for name, pod in release.pods().items() if is_available(pod)}
         serving.pop(expect.unreachable or "", None)
         try:
             require(len(serving) == expect.pods, f"{len(serving)} pods are ready instead of {expect.pods}")
-            status.verify(release, serving, expect.down, self._load.clients if self._load else None)
+            status.verify(release, serving, expect.down, self._load.clients + more_clients if self._load else None)
         except Failure as failure:
             return [str(failure)]
         return []

@@ -27,6 +27,8 @@ class Expect:
     """Whether containers may restart, resumptions may fail and messages may be redelivered."""
     slow_start: bool = False
     """Whether pods may need longer than READY_LIMIT."""
+    longest_away: float | None = None
+    """Seconds within which every disconnected client must have resumed."""
     unreachable: str | None = None
     """A pod that Kubernetes may still report as ready, although it is cut off."""
 
@@ -63,4 +65,6 @@ def message_problems(tally: Tally, expect: Expect) -> list[str]:
     problems = [f"{count} {name}" for name, count in forbidden.items() if count]
     if tally.longest_pause > PAUSE_LIMIT and not expect.outage:
         problems.append(f"a client received nothing for {tally.longest_pause:.1f} s")
+    if expect.longest_away and tally.longest_away > expect.longest_away:
+        problems.append(f"a client was away for {tally.longest_away:.1f} s")
     return problems

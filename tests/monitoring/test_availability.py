@@ -253,6 +253,13 @@ class Routine(Scenario):
         self.check(groups, pods(*["S" * 13] * 4, members=4), 12, [])
         self.check(groups, pods(*["S" * 13] * 2, members=2), 12, ["NodesMissing"])
 
+    def test_with_scale_down_the_leader_tells_how_many_pods_to_expect(self):
+        groups = chart("rookery", "autoscaling.enabled=true")
+        leader = f'rookery_cluster_intended_nodes{{namespace="{NAMESPACE}",job="{NAMESPACE}/rookery"}}'
+        series = pods(*["S" * 20] * 4, members=5, tolerance=1) | peers_down([0, 1, 2, 3], [4], 19)
+        self.check(groups, series | {leader: "4x19"}, 19, [])
+        self.check(groups, series | {leader: "5x19"}, 19, ["NodesMissing", "PeerDown"])
+
 
 class Releases(Scenario):
     def test_a_healthy_release_does_not_mask_another(self):

@@ -93,6 +93,9 @@ tls:
 cluster:
   listen: {{ printf "%s:7280" $address | quote }}
   peers: ["{{ include "rookery.name" . }}-nodes:7280"]
+  {{- if and .Values.autoscaling.enabled (not (include "rookery.predatesRebalancing" .)) }}
+  auto_rebalance: true
+  {{- end }}
   {{- if include "rookery.clusterTlsSecret" . }}
   tls:
     certificate: /etc/rookery/cluster/tls.crt

@@ -9,7 +9,9 @@ data:
     {{- include "rookery.toml" . | nindent 4 }}
   {{- if and (include "rookery.isCluster" .) (not .Values.autoscaling.enabled) }}
   # While exactly this many pods serve, the leader removes the members that are down.
-  cluster-size: {{ .Values.replicaCount | toString | quote }}
+  cluster-size: {{ (include "rookery.size" . | fromJson).replicas | quote }}
+  {{- else if include "rookery.scalesDown" . }}
+  cluster-size: /apis/apps/v1/namespaces/{{ .Release.Namespace }}/statefulsets/{{ include "rookery.name" . }}/scale
   {{- end }}
 {{- end }}
 {{- include "rookery.objects" (list . "rookery.objects.configmap") }}

@@ -30,6 +30,10 @@ spec:
     - ports: [{port: 7280}]
       to: {{- list $pods | toYaml | nindent 8 }}
     {{- end }}
+    {{- if include "rookery.scalesDown" $ }}
+    # The usual ports of the Kubernetes API server.
+    - ports: [{port: 443}, {port: 6443}]
+    {{- end }}
     {{- if $.Values.listeners.federation }}
     - ports: [{port: 5269}, {port: 5270}]
     {{- end }}

@@ -33,8 +33,12 @@ Without it the rules apply to every job, as the plain files do.
 {{- $own := list }}
 {{- if $scoped }}
 {{- /* kube-state-metrics, where it runs, follows `kubectl scale` and the autoscaler. A StatefulSet scaled to 0 is an outage. */}}
-{{- $replicas := ternary $.Values.autoscaling.minReplicas $.Values.replicaCount $.Values.autoscaling.enabled | int }}
-{{- $expr := printf `max(kube_statefulset_replicas{namespace=%q,statefulset=%q} > 0) or vector(%d)` $.Release.Namespace $name $replicas }}
+{{- $replicas := ternary $.Values.autoscaling.minReplicas (include "rookery.size" $ | fromJson).replicas $.Values.autoscaling.enabled | int }}
+{{- $leader := "" }}
+{{- if include "rookery.scalesDown" $ }}
+{{- $leader = printf ` or max(rookery_cluster_intended_nodes{namespace=%q,job=%q} > 0)` $.Release.Namespace $job }}
+{{- end }}
+{{- $expr := printf `max(kube_statefulset_replicas{namespace=%q,statefulset=%q} > 0)%s or vector(%d)` $.Release.Namespace $name $leader $replicas }}
 {{- $labels := dict "namespace" $.Release.Namespace "job" $job }}
 {{- $own = append $own (dict "record" "job:rookery_nodes:expected" "expr" $expr "labels" $labels) }}
 {{- $own = append $own (dict "record" "job:rookery_backup_max_age:seconds" "expr" (printf "vector(%d)" $maxAge) "labels" $labels) }}

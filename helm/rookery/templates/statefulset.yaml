@@ -1,16 +1,21 @@
 {{- define "rookery.objects.statefulset" }}
 {{- include "rookery.check" . }}
+{{- include "rookery.checkAutoscaling" . }}
 {{- $name := include "rookery.name" . }}
+{{- $size := include "rookery.size" . | fromJson }}
 {{- $selector := dict "matchLabels" (include "rookery.selector" . | fromYaml) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name | quote }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
+  {{- with $size.keptFor }}
+  annotations: {rookery/replica-count: {{ . | quote }}}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
-  {{- if not .Values.autoscaling.enabled }}
-  replicas: {{ .Values.replicaCount }}
+  {{- with $size.replicas }}
+  replicas: {{ . }}
   {{- end }}
   ordinals: {start: {{ .Values.ordinalStart }}}
   # After a full stop the pods need each other before any of them is ready. With Parallel, an update does not wait for a pod with
@@ -39,7 +44,7 @@ spec:
     spec:
       # Otherwise a Service whose name begins with "rookery" injects environment variables that the server reads as settings.
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ not (empty (include "rookery.scalesDown" .)) }}
       {{- with include "rookery.serviceAccount" . }}
       serviceAccountName: {{ . | quote }}
       {{- end }}

@@ -45,6 +45,13 @@ spec:
       messageExpression: >-
         'the update waits because only ' + string(variables.ready) + ' of ' + string(variables.expected) + ' pods are ready, and ' +
         'continues when all are. If a pod needs the update to become ready, delete that pod with kubectl delete pod.'
+    {{- if include "rookery.scalesDown" $ }}
+    - expression: >-
+        !variables.owned || !variables.serving || !variables.scaledAway ||
+        variables.ready > (params.spec.replicas < 3 ? params.spec.replicas : 3)
+      reason: Forbidden
+      messageExpression: "'the scale-down waits because only ' + string(variables.ready) + ' pods are ready'"
+    {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

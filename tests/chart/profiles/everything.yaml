@@ -29,7 +29,7 @@ clusterTls: {existingSecret: nodes}
 redis: {existingSecret: redis, sentinelPasswordKey: sentinel, caKey: ca.crt}
 uploads: {existingClaim: files}
 backup: {enabled: true, destination: {persistentVolumeClaim: {claimName: backups}}}
-autoscaling: {enabled: true, kind: keda, prometheusUrl: "http://prometheus:9090"}
+autoscaling: {enabled: true, kind: keda, signals: [connections, cpu], prometheusUrl: "http://prometheus:9090"}
 metrics:
   podMonitor: {enabled: true}
   prometheusRule: {enabled: true}

@@ -1,4 +1,4 @@
-//! `cluster rebalance` moves sessions from a loaded node to newly added ones.
+//! `cluster rebalance` and `cluster.auto_rebalance` move sessions from a loaded node to newly added ones.
 #![expect(
     clippy::disallowed_methods,
     reason = "clients send messages while a command runs"
@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_testkit::Cluster;
+use rookery_testkit::{Cluster, Server};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::resumable_client::ResumableClient;
 use crate::resumption::{DELIVERY_TIMEOUT, numbers, resume_closed};
-use crate::support::{account, start};
+use crate::support::{account, options, start};
 
 const USERS: usize = 60;
 const MESSAGES: usize = 30;
@@ -95,4 +95,99 @@ async fn rebalance_moves_sessions_to_new_nodes_without_loss_duplicates_or_reorde
         assert_eq!(device.received, numbers(from, MESSAGES), "user{user}");
         assert!(device.is_all_acked(), "user{user}");
     }
+}
+
+/// Three nodes that rebalance by themselves. The third is down, and all users are on the first.
+async fn uneven_cluster() -> (Cluster, Vec<ResumableClient>) {
+    let mut options = options(USERS, "");
+    for (name, value) in [("AUTO_REBALANCE", "true"), ("REBALANCE_WAIT_SECONDS", "2")] {
+        options
+            .environment
+            .push((format!("ROOKERY_CLUSTER_{name}"), value.to_owned()));
+    }
+    let mut cluster = Cluster::start(3, options).await.unwrap();
+    cluster.nodes[2].kill().unwrap();
+    let mut devices = Vec::new();
+    for user in 0..USERS {
+        devices.push(ResumableClient::start(&cluster, 0, user).await);
+    }
+    cluster.nodes[0]
+        .until_metric(&state("unhealthy"), 1.0)
+        .await
+        .unwrap();
+    assert_eq!(cluster.nodes[0].metric(MOVED).await.unwrap(), Some(0.0));
+    cluster.nodes[2].restart().await.unwrap();
+    (cluster, devices)
+}
+
+fn state(name: &str) -> String {
+    format!("rookery_rebalance_state{{state=\"{name}\"}}")
+}
+
+/// Chats until `is_done`, and checks that every message arrives. `balancer` picks the node for the nth reconnection.
+/// Returns the most reconnections of one client.
+async fn talk_until(
+    devices: &mut [ResumableClient],
+    nodes: &[Server],
+    balancer: fn(usize) -> usize,
+    is_done: impl AsyncFn() -> bool,
+) -> usize {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    let (mut moves, mut rounds, mut is_over) = ([0; USERS], 0, false);
+    while !is_over || devices.iter().any(|it| it.received.len() < rounds) {
+        assert!(Instant::now() < deadline, "{}", nodes[0].log());
+        for (user, device) in devices.iter_mut().enumerate() {
+            if !is_over {
+                device
+                    .tell(&account((user + 1) % USERS), &format!("{user}.{rounds}"))
+                    .await;
+            }
+            if device.listen(Instant::now()).await {
+                device.resume(&nodes[balancer(moves.iter().sum())]).await;
+                moves[user] += 1;
+            }
+        }
+        rounds += usize::from(!is_over);
+        is_over = is_over || is_done().await;
+        sleep(Duration::from_millis(100)).await;
+    }
+    for (user, device) in devices.iter().enumerate() {
+        assert_eq!(
+            device.received,
+            numbers((user + USERS - 1) % USERS, rounds),
+            "user{user}"
+        );
+    }
+    moves.into_iter().max().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_node_that_is_back_gets_its_share_by_itself() {
+    let (cluster, mut devices) = Box::pin(uneven_cluster()).await;
+    let is_even = async || {
+        let mut is_even = true;
+        for node in &cluster.nodes {
+            is_even &= node.metric("rookery_sessions").await.unwrap() >= Some(18.0);
+        }
+        is_even
+    };
+    let moves = talk_until(&mut devices, &cluster.nodes, |it| it % 3, is_even).await;
+    assert!((1..=2).contains(&moves), "{moves}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn rebalancing_gives_up_and_says_so_if_clients_come_back() {
+    let (cluster, mut devices) = Box::pin(uneven_cluster()).await;
+    let full = &cluster.nodes[0];
+    let has_given_up = async || full.metric(&state("clients_return")).await.unwrap() == Some(1.0);
+    assert_eq!(
+        talk_until(&mut devices, &cluster.nodes, |_| 0, has_given_up).await,
+        1
+    );
+    let check = cluster.nodes[1].command(&["cluster", "check"]).unwrap();
+    let output = String::from_utf8([check.stdout, check.stderr].concat()).unwrap();
+    assert!(output.contains("has given up rebalancing"), "{output}");
+    assert_eq!(check.status.code(), Some(3));
 }

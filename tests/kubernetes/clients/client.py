@@ -25,19 +25,22 @@ class Shared:
     #: Starts each message id, which sets them apart from those of earlier loads.
     prefix: str
     ledger: Ledger
+    first_user: int
+    send_interval: float
     ledger_lock: threading.Lock = field(default_factory=threading.Lock)
     stop: threading.Event = field(default_factory=threading.Event)
 
 
 class Client:
-    """Logs in as `user<index>`."""
+    """Logs in as the load's user with this index."""
 
     def __init__(self, index: int, recipient: int, shared: Shared) -> None:
         self._index = index
-        self._recipient = f"user{recipient}@{shared.endpoint.domain}"
+        self._recipient = f"user{shared.first_user + recipient}@{shared.endpoint.domain}"
         self._shared = shared
         self._ledger = shared.ledger
         self._session: Session | None = None
+        self._away_since: float | None = None
 
     def run(self) -> None:
         """Runs until the load stops, and then ends the session."""
@@ -45,12 +48,13 @@ class Client:
             try:
                 self._connect()
             except (OSError, Refused) as error:
+                self._away_since = self._away_since or time.monotonic()
                 with self._shared.ledger_lock:
                     self._ledger.tally.disconnects[str(error) or type(error).__name__] += 1
                 self._shared.stop.wait(RECONNECT_DELAY)
 
     def _connect(self) -> None:
-        stream = self._shared.endpoint.connect(f"user{self._index}")
+        stream = self._shared.endpoint.connect(f"user{self._shared.first_user + self._index}")
         with stream.socket:
             try:
                 stream.authenticate(PASSWORD, "PLAIN")
@@ -59,6 +63,7 @@ class Client:
                     stream.bind("load")
                     self._session = stream.enable(self._acknowledged)
                     stream.send("<presence/>")
+                self._away_since = None
                 self._exchange(stream)
             finally:
                 self._record(stream.inbox)
@@ -79,7 +84,9 @@ class Client:
                 self._ledger.tally.anomalies.append(f"user{self._index} could not resume at {now}: {reason}")
             return False
         with self._shared.ledger_lock:
-            self._ledger.tally.resumed += 1
+            tally, now_back = self._ledger.tally, time.monotonic()
+            tally.resumed += 1
+            tally.longest_away = max(tally.longest_away, now_back - (self._away_since or now_back))
         return True
 
     def _exchange(self, stream: ResumableClient) -> None:
@@ -94,7 +101,7 @@ class Client:
                     number = self._ledger.sent(self._index, time.time())
                 attributes = f"type='chat' id='{self._shared.prefix}{number}' to='{self._recipient}'"
                 stream.send(f"<message {attributes}><body>{number}</body></message>")
-                next_send = now + SEND_INTERVAL
+                next_send = now + self._shared.send_interval
             self._record(stream.inbox)
             if stream.poll(next_send - now):
                 last_read = time.monotonic()

@@ -30,6 +30,8 @@ class Tally:
     failed_resumptions: int = 0
     longest_pause: float = 0
     """The longest time in which a client received no new message."""
+    longest_away: float = 0
+    """The longest time from a lost connection to the resumption."""
     disconnects: Counter[str] = field(default_factory=Counter)
     anomalies: list[str] = field(default_factory=list)
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 from commands import Failure, Fatal, eventually, require
 
-from clients.client import Client, Shared
+from clients.client import SEND_INTERVAL, Client, Shared
 from clients.endpoint import Endpoint
 from clients.ledger import Ledger, Tally
 
@@ -15,10 +15,11 @@ THREAD_TIMEOUT = 30
 
 
 class Load:
-    def __init__(self, endpoint: Endpoint, clients: int) -> None:
+    def __init__(self, endpoint: Endpoint, clients: int, first: int = 0, interval: float = SEND_INTERVAL) -> None:
+        """The users are numbered from `first` on. Each sends a message every `interval` seconds."""
         self.clients = clients
         self._ledger = Ledger(clients, time.time())
-        self._shared = Shared(endpoint, f"{secrets.token_hex(4)}-", self._ledger)
+        self._shared = Shared(endpoint, f"{secrets.token_hex(4)}-", self._ledger, first, interval)
         threads = ThreadPoolExecutor(clients)
         self._tasks = [threads.submit(Client(it, (it + 1) % clients, self._shared).run) for it in range(clients)]
         threads.shutdown(wait=False)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from context import Context
 
-from scenarios import backup, certificates, configuration, drill, faults, install, scaling, sip, updates
+from scenarios import backup, certificates, configuration, day, drill, faults, install, scaling, sip, updates
 
 
 @dataclass(frozen=True)
@@ -46,5 +46,6 @@ SCENARIOS = {
     "upgrade-after-scale": Scenario(scaling.upgrade_after_scale),
     "bad-configuration": Scenario(configuration.bad_values),
     "scale": Scenario(scaling.up_and_down, nodes=5),
+    "day": Scenario(day.up_and_down, exclusive=True),
     "upgrade": Scenario(updates.from_previous, needs_previous=True),
 }

@@ -159,6 +159,7 @@ mod tests {
             applied,
             sessions: 20 / id,
             leaving: 0,
+            clients_return: false,
         };
         let cluster = Cluster {
             id: "5f".to_owned(),

@@ -50,6 +50,7 @@ impl ClusterControl for ClusterAdmin {
                 applied,
                 sessions: sessions.copied().unwrap_or_default(),
                 leaving: progress.map_or(0, |progress| progress.sessions_to_move),
+                clients_return: progress.is_some_and(|it| it.clients_return),
             }
         };
         let members = node.table().members();

@@ -220,7 +220,8 @@ impl JoinedCluster {
         cluster.view.probe_others(&cluster.scope)?;
         if let Some(file) = context.size_file.clone() {
             let node = Arc::clone(&cluster.node);
-            let task = async move { crate::cluster_size::run(node, file).await };
+            let intended = crate::cluster_size::metric(&context.registry);
+            let task = async move { crate::cluster_size::run(node, file, intended).await };
             cluster.scope.spawn("cluster size", task)?;
         }
         Ok(Some(handover))

@@ -19,6 +19,7 @@ use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::auto_rebalance::AutoRebalance;
 use crate::drain_gate::{DrainGate, StoreCheck};
 use crate::drain_metrics::{DrainMetrics, DrainedSessionOutcome};
 use crate::settings::RunningSettings;
@@ -86,7 +87,11 @@ impl NodeDrainCoordinator {
 
     async fn rebalance(self) {
         let gate = self.gate(None);
-        self.peer_sessions.rebalance(&gate, &self.registry).await;
+        let automatic = AutoRebalance::new(Arc::clone(&self.node), self.peer_sessions.clone());
+        tokio::select! {
+            () = self.peer_sessions.rebalance(&gate, &self.registry) => {}
+            never = automatic.run(self.settings.clone(), self.registry.clone()) => never,
+        }
     }
 
     async fn run(self) {

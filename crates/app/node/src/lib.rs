@@ -4,8 +4,8 @@
 //! * `directory.rs` has the layout of `data_dir`; `certificates.rs`, `acme.rs`, `accounts.rs` and `components.rs`
 //!   build the subsystems that need more than their configuration;
 //! * `threads.rs` starts the threads and their heartbeats; `readiness.rs` monitors readiness, and `memory.rs` memory use;
-//! * `cluster.rs` joins the cluster, `cluster_size.rs` finishes a scale-down, and `administration.rs` exposes it to
-//!   operators; `handover.rs` moves sessions
+//! * `cluster.rs` joins the cluster, `cluster_size` finishes a scale-down, and `administration.rs` exposes it to
+//!   operators; `handover.rs` moves sessions, and `auto_rebalance` decides when
 //!   to other nodes, and `saved_sessions.rs` writes them to disk when there are none;
 //! * `stores.rs` opens the configured store, and `identity` checks that it is this node's; `stopwatch.rs` times start-up;
 //! * `settings.rs` reloads the configuration; `hosts` tracks the hosts; `clients.rs` sets up the client listeners;
@@ -16,6 +16,7 @@ mod accounts;
 mod acme;
 mod administration;
 mod admission;
+mod auto_rebalance;
 pub mod build;
 mod certificates;
 mod clients;
@@ -218,6 +219,8 @@ pub fn metrics() -> Result<Vec<MetricDescription>, NodeError> {
     let registry = MetricRegistry::new();
     panics::describe(&registry);
     drain_metrics::DrainMetrics::of(&registry);
+    auto_rebalance::metric(&registry);
+    cluster_size::metric(&registry);
     rookery_cluster::describe(&registry);
     let loaded = LoadedConfig {
         config,

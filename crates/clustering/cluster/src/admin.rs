@@ -35,6 +35,12 @@ pub struct NodeReplicationStatus {
     pub closed_gates: Vec<String>,
     /// Whether the node was told to stop.
     pub stopping: bool,
+    /// The node's release; empty before 0.3.0.
+    pub release: String,
+    /// Whether the node's senders have had to wait recently.
+    pub overloaded: bool,
+    /// Whether the node has given up automatic rebalancing, because its clients do not reach the emptier nodes.
+    pub clients_return: bool,
 }
 
 // === impl ClusterNode ===
@@ -84,6 +90,16 @@ impl ClusterNode {
         self.member.readiness.lock().is_stopping = true;
     }
 
+    /// Records whether this node is overloaded, which makes automatic rebalancing rest on all nodes.
+    pub fn report_overload(&self, is_overloaded: bool) {
+        self.member.readiness.lock().is_overloaded = is_overloaded;
+    }
+
+    /// Records whether this node has given up automatic rebalancing.
+    pub fn report_clients_return(&self, clients_return: bool) {
+        self.member.readiness.lock().clients_return = clients_return;
+    }
+
     /// Records the count of the store's heartbeat, by which a starting node checks that it uses the same store.
     pub fn report_store_heartbeat(&self, count: u64) {
         self.member.readiness.lock().store_heartbeat = count;
@@ -118,20 +134,15 @@ impl ClusterNode {
         let answers = join_all(asked).await.into_iter().flatten();
         answers
             .map(|(id, status)| {
-                let wire::StatusResponse {
-                    last,
-                    applied,
-                    leaving,
-                    closed_gates,
-                    stopping,
-                    ..
-                } = status;
                 let progress = NodeReplicationStatus {
-                    last_index: last,
-                    applied_index: applied,
-                    sessions_to_move: leaving,
-                    closed_gates,
-                    stopping,
+                    last_index: status.last,
+                    applied_index: status.applied,
+                    sessions_to_move: status.leaving,
+                    closed_gates: status.closed_gates,
+                    stopping: status.stopping,
+                    release: status.release,
+                    overloaded: status.overloaded,
+                    clients_return: status.clients_return,
                 };
                 (id, progress)
             })

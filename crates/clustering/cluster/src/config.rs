@@ -49,6 +49,14 @@ pub struct ClusterConfig {
     /// for its users wait that long. The node's lease is one second shorter, and at most 10 seconds: a longer pause
     /// disconnects its clients. The value may differ between nodes, so change it with a rolling restart.
     pub failure_timeout_seconds: u32,
+    /// Moves resumable sessions to the emptier nodes, as `rookery cluster rebalance` does, whenever a node's share is more
+    /// than 10% off the average. Each of their clients reconnects.
+    #[schemars(extend("x-reload" = true))]
+    pub auto_rebalance: bool,
+    /// Seconds for which the cluster must be uneven, healthy and unchanged before `auto_rebalance` acts. Keep it above the
+    /// pause between two nodes of a rolling restart.
+    #[schemars(extend("x-reload" = true))]
+    pub rebalance_wait_seconds: NonZeroU32,
 }
 
 /// Whether this node may found a cluster.
@@ -155,6 +163,8 @@ impl Default for ClusterConfig {
             max_voters: NonZeroUsize::MIN.saturating_add(4),
             heartbeat_ms: NonZeroU32::MIN.saturating_add(249),
             failure_timeout_seconds: FailureTimeout::MAX.seconds(),
+            auto_rebalance: false,
+            rebalance_wait_seconds: NonZeroU32::MIN.saturating_add(29),
         }
     }
 }

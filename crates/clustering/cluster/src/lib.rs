@@ -57,6 +57,7 @@ pub use peer_api::{PeerAckStream, PeerRpcClient};
 pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
 pub use raft::machine::AppliedRaftEntry;
 pub use reform::{cluster_in, mark_lost, membership_in};
+pub use view::rebalancing::{RebalanceProgress, is_uneven};
 pub use view::{
     ClusterRouter, ClusterRouterDependencies, ClusterSessionBinder, ClusterSessionTransfer,
     ResourceConflictPolicy, SessionDrainOutcome, SessionTransferService,

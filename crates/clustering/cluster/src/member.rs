@@ -71,6 +71,8 @@ pub(crate) struct NodeReadiness {
     pub(crate) closed_gates: Vec<String>,
     pub(crate) is_stopping: bool,
     pub(crate) store_heartbeat: u64,
+    pub(crate) is_overloaded: bool,
+    pub(crate) clients_return: bool,
 }
 
 /// Why a command was not committed to the Raft log, or is not known to have been.
@@ -268,6 +270,9 @@ impl RaftMember {
             stopping: readiness.is_stopping,
             demoted,
             store_heartbeat: readiness.store_heartbeat,
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            overloaded: readiness.is_overloaded,
+            clients_return: readiness.clients_return,
         })
     }
 

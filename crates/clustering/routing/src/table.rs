@@ -149,6 +149,15 @@ impl ClusterRoutingTable {
         sessions.count()
     }
 
+    /// Like [`Self::session_counts`], for exactly the nodes that serve.
+    pub fn serving_session_counts(&self) -> BTreeMap<NodeProcessId, u64> {
+        let (counts, members) = (self.session_counts(), self.members());
+        let serving = members.serving().filter_map(|id| members.run(id));
+        serving
+            .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
+            .collect()
+    }
+
     /// How many accounts have sessions.
     pub fn accounts(&self) -> usize {
         self.sessions.read().accounts()

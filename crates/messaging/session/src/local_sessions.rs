@@ -59,7 +59,11 @@ impl LocalSessions for NodeSessions {
             account: Some(account),
             bound: false,
         };
-        let found = self.0.resumable.find(asker, &ResumptionId::new(stream));
+        let id = ResumptionId::new(stream);
+        let found = self.0.resumable.find(asker, &id);
+        if let SessionMoveReason::Offered(_) = why {
+            self.0.resumable.renew(&id);
+        }
         let (answer, answered) = oneshot::channel();
         let sent = match found {
             // `try_send` succeeds even if the session's mailbox is full: `session` is a new clone

@@ -147,6 +147,15 @@ impl ResumableStreams {
         known.streams.insert(id, stream);
     }
 
+    /// Makes a stream the newest, so that rebalancing does not pick it again if its client comes back.
+    pub(crate) fn renew(&self, id: &ResumptionId) {
+        let known = &mut *self.index.lock();
+        if let Some(stream) = known.streams.get_mut(id) {
+            (stream.since, stream.number) = (Instant::now(), known.opened);
+            known.opened += 1;
+        }
+    }
+
     /// Account and id of each resumable stream that has been on this node for at least `age`, oldest first.
     pub(crate) fn all(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
         let known = self.index.lock();

@@ -1,4 +1,4 @@
-//! Rebalancing: on an operator's command, a node with many more sessions than the others moves its surplus to them.
+//! Rebalancing: on request, the nodes with more sessions than the average move their surplus to the others.
 //! This helps after adding nodes, which otherwise get only new sessions.
 //!
 //! Sessions move as in a drain, but slowly. Only sessions above a minimum age move, so that a client that reconnects to
@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::moving::{MovePace, move_sessions};
 use super::{ClusterSessionTransfer, node_id};
 
-/// A node is rebalanced only if its session count exceeds the cluster's average by more than this percentage.
+/// Sessions move only if a node's count differs from the average by more than this percentage.
 const THRESHOLD_PERCENT: u64 = 10;
 
 /// Maximum rate of rebalancing, in sessions moved per second.
@@ -49,6 +49,19 @@ pub(crate) struct RebalanceMetrics {
 pub(crate) struct RebalanceState {
     parameters: watch::Sender<Option<RebalanceParameters>>,
     left: AtomicU64,
+    tried: AtomicU64,
+    requests: AtomicU64,
+}
+
+/// The rebalancing of this node's process.
+#[derive(Clone, Copy, Debug)]
+pub struct RebalanceProgress {
+    /// Sessions left to move; at least 1 until the last request is done.
+    pub left: u64,
+    /// All moves that have ended, with any result.
+    pub tried: u64,
+    /// All requests to start or stop.
+    pub requests: u64,
 }
 
 /// The parameters of a rebalancing.
@@ -88,6 +101,7 @@ impl RebalanceState {
         let RebalanceRequest { rate, age } = request;
         let pause = Duration::from_secs(1).checked_div(rate.min(MAX_RATE));
         let age = Duration::from_secs(age.into());
+        self.requests.fetch_add(1, Ordering::Relaxed);
         // Report one session left to move until the real number is known, so that rebalancing does
         // not look finished.
         self.left.store(rate.min(1).into(), Ordering::Relaxed);
@@ -119,9 +133,18 @@ impl RebalanceState {
         });
         metrics.outcomes.of(fate).increment();
         metrics.left.add(-1);
+        self.tried.fetch_add(1, Ordering::Relaxed);
         let less = |left: u64| Some(left.saturating_sub(1).max(1));
         let _before = (self.left).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
+}
+
+/// Whether any node's number of sessions is far enough from the average for rebalancing.
+pub fn is_uneven(mut sessions: impl Iterator<Item = u64> + Clone) -> bool {
+    let average = sessions.clone().sum::<u64>() / sessions.clone().count().max(1) as u64;
+    sessions.any(|it| {
+        it.abs_diff(average).saturating_mul(100) > average.saturating_mul(THRESHOLD_PERCENT)
+    })
 }
 
 /// How many of this node's `own` sessions to move to each other node, so that all nodes end up with
@@ -129,18 +152,20 @@ impl RebalanceState {
 fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId, u64)> {
     let all = own.saturating_add(others.values().sum());
     let average = all / (others.len() as u64 + 1);
-    if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(THRESHOLD_PERCENT)
-    {
+    if own <= average || !is_uneven(others.values().copied().chain([own])) {
         return Vec::new();
     }
     // Other overloaded nodes may be moving sessions to the same target node. To avoid overfilling it, fill only the
     // part of its deficit that matches this node's share of all surplus sessions.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
+    let mut left = surplus(own);
     let share = |(run, has): (&NodeProcessId, &u64)| {
         let lacks = u128::from(average.saturating_sub(*has));
-        let part = lacks * u128::from(surplus(own)) / u128::from(surpluses);
-        (*run, u64::try_from(part).unwrap_or(u64::MAX))
+        let part = (lacks * u128::from(surplus(own))).div_ceil(surpluses.into());
+        let part = u64::try_from(part).unwrap_or(u64::MAX).min(left);
+        left -= part;
+        (*run, part)
     };
     others.iter().map(share).collect()
 }
@@ -191,7 +216,17 @@ impl ClusterSessionTransfer {
         })
     }
 
-    /// Carries out the operator's rebalancing requests on this node.
+    /// The state of this node's rebalancing.
+    pub fn rebalance_progress(&self) -> RebalanceProgress {
+        let state = &self.view.sessions_service.rebalancing;
+        RebalanceProgress {
+            left: state.left(),
+            tried: state.tried.load(Ordering::Relaxed),
+            requests: state.requests.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Carries out the rebalancing requests on this node.
     pub async fn rebalance(&self, local_sessions: &dyn LocalSessions, registry: &MetricRegistry) {
         let metrics = RebalanceMetrics::of(registry);
         let rebalancing = &self.view.sessions_service.rebalancing;
@@ -224,13 +259,8 @@ impl ClusterSessionTransfer {
         age: Duration,
     ) -> Vec<PlannedSessionMove> {
         let table = Arc::clone(&self.view.table);
-        let counted = tokio::task::spawn_blocking(move || table.session_counts());
-        let counts = counted.await.unwrap_or_default();
-        let members = self.view.table.members();
-        let serving = members.serving().filter_map(|id| members.run(id));
-        let mut all: BTreeMap<NodeProcessId, u64> = serving
-            .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
-            .collect();
+        let counted = tokio::task::spawn_blocking(move || table.serving_session_counts());
+        let mut all = counted.await.unwrap_or_default();
         // If this node is draining, it is missing from `all` and rebalances nothing. The drain
         // moves its sessions anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
@@ -290,6 +320,12 @@ mod tests {
         assert_eq!(shares(30, &[0, 0]), [10, 10]);
         assert_eq!(shares(300, &[300, 0]), [0, 100]);
         assert_eq!(shares(400, &[100, 100]), [100, 100]);
+        assert_eq!(
+            shares(105, &[105, 105, 85]),
+            [0, 0, 5],
+            "only one node is far off"
+        );
+        assert_eq!(shares(11, &[15, 7, 7]), [0, 1, 0]);
     }
 
     #[test]

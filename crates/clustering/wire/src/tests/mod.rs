@@ -160,10 +160,17 @@ fn directory(lines: &mut GoldenBytesChecker) {
         stopping: false,
         demoted: false,
         store_heartbeat: 0,
+        ..StatusResponse::default()
     };
     lines.add(status.clone());
     lines.add(StatusResponse {
         store_heartbeat: 41,
+        ..status.clone()
+    });
+    lines.add(StatusResponse {
+        release: "0.3.0".to_owned(),
+        overloaded: true,
+        clients_return: true,
         ..status.clone()
     });
     lines.add(StatusResponse {

@@ -72,6 +72,7 @@ impl ClusterControl for FakeNodes {
             applied: Some(9),
             sessions: 3 - id,
             leaving: 0,
+            clients_return: false,
         };
         Cluster {
             leader: Some(3),

@@ -127,6 +127,12 @@ impl StanzaAdmission {
         });
     }
 
+    /// Whether a sender has waited for room within the last ten seconds.
+    pub fn was_overloaded(&self) -> bool {
+        let last = self.0.state.lock().last_wait_tick;
+        last > 0 && self.ticks() < last + FORGET_TICKS
+    }
+
     fn ticks(&self) -> u64 {
         self.0.ticks.load(Ordering::Relaxed)
     }

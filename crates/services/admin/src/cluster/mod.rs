@@ -79,6 +79,9 @@ pub struct Node {
     /// How many of the node's sessions rebalancing has scheduled to move to other nodes.
     #[serde(default)]
     pub leaving: u64,
+    /// Whether the node has given up automatic rebalancing, because its clients do not reach the emptier nodes.
+    #[serde(default)]
+    pub clients_return: bool,
 }
 
 /// The state of a node.

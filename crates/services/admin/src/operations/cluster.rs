@@ -237,6 +237,7 @@ mod tests {
                 applied: Some(500 + id),
                 sessions: 0,
                 leaving: 0,
+                clients_return: false,
             };
             Cluster {
                 leader: Some(if self.0.load(Ordering::Relaxed) == 0 {

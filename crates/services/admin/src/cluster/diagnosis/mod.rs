@@ -122,6 +122,10 @@ impl Cluster {
             (_, Some(missing)) if missing > MAX_LAG_ENTRIES => Some(format!(
                 "{node} is {missing} entries behind: check its disk and CPU"
             )),
+            _ if node.clients_return => Some(format!(
+                "{node} has given up rebalancing, because the load balancer does not send its clients to the emptier \
+                 nodes: turn session affinity off, check that it knows all nodes, and run `rookery cluster rebalance`"
+            )),
             _ => None,
         }
     }

@@ -17,6 +17,7 @@ fn cluster(nodes: u64, silent: &[u64]) -> Cluster {
         applied: (!silent.contains(&id)).then_some(500),
         sessions: 7,
         leaving: 0,
+        clients_return: false,
     };
     Cluster {
         id: "verona".to_owned(),
