@@ -76,6 +76,12 @@ impl DeduplicationIdGenerator {
 // === impl PendingMessageAppend ===
 
 impl PendingMessageAppend {
+    /// Whether this is an offline message without readable content, such as a receipt.
+    pub(super) fn is_quiet_offline(&self) -> bool {
+        self.treatment.push == PushUrgency::No
+            && self.purpose.routed().is_some_and(<[String]>::is_empty)
+    }
+
     /// Serialises the message as a new entry for the message log.
     pub(crate) fn to_message(&self) -> MessageToStore {
         MessageToStore {
@@ -299,6 +305,9 @@ impl Account {
         };
         if is_left && has_room {
             self.owed.add(stanza.size());
+            if treatment.push == PushUrgency::No {
+                self.unread.storing_quiet(true);
+            }
         }
         let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
         step.append_row(PendingMessageAppend {

@@ -132,10 +132,15 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        if let StoreOperationResult::Duplicate(row) = answer
+            && append.is_distinct_from(row)
+        {
+            return self.append_with_new_id(append, step);
+        }
+        if append.is_quiet_offline() {
+            self.unread.storing_quiet(false);
+        }
         match answer {
-            StoreOperationResult::Duplicate(row) if append.is_distinct_from(row) => {
-                self.append_with_new_id(append, step);
-            }
             StoreOperationResult::Duplicate(row) if self.has_delivered(&append, row) => {
                 step.next_effects().settled(
                     append.parts().0.kind,

@@ -94,6 +94,24 @@ async fn a_refused_notification_ends_with_a_ban_a_deletion_a_block_or_its_regist
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn receipts_that_follow_a_message_at_once_are_not_in_its_badge() {
+    let mut fixture = Fixture::start(&["phone"]).await;
+    fixture.subscriber("phone").await.log_out().await;
+    let message =
+        |content| format!("<message type='chat' to='phone@localhost'>{content}</message>");
+    let receipt =
+        message("<received xmlns='urn:xmpp:receipts' id='1'/><store xmlns='urn:xmpp:hints'/>");
+    for count in 1..=3 {
+        let burst = message("<body>text</body>") + &receipt.repeat(6);
+        fixture.owner.send(&burst).await;
+        assert_eq!(
+            answer(&mut fixture.service, true).await,
+            format!("text {count}")
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_latest_notification_and_the_badge_survive_a_restart() {
     let mut fixture = Fixture::start(&["phone"]).await;
     fixture.subscriber("phone").await.log_out().await;

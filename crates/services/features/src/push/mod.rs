@@ -457,7 +457,7 @@ impl UndeliveredMessageHandler for PushNotifier {
 /// Whether an error means that the push service is temporarily unreachable, not that the registration is bad (§7.1).
 ///
 /// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes
-/// them too.
+/// them too. Monal's service fpush answers `bad-request` while Apple or Google is away.
 fn is_transient(error: &StanzaError) -> bool {
     error.error_type == StanzaErrorType::Wait
         || matches!(
@@ -466,6 +466,7 @@ fn is_transient(error: &StanzaError) -> bool {
                 | Condition::RemoteServerTimeout
                 | Condition::ServiceUnavailable
                 | Condition::InternalServerError
+                | Condition::BadRequest
         )
 }
 

@@ -173,6 +173,7 @@ fn an_unreachable_service_stays_enabled_by_s7_1() {
         Condition::RemoteServerTimeout,
         Condition::ServiceUnavailable,
         Condition::InternalServerError,
+        Condition::BadRequest,
     ] {
         fixture.waits(MESSAGE, 1);
         let id = sent(&fixture).remove(0).id.unwrap();

@@ -25,6 +25,8 @@ const MAX_ROWS: usize = 200;
 pub(in crate::account) struct UnreadChats {
     /// Recent messages that do not count, such as receipts.
     quiet: BTreeSet<StoredMessageId>,
+    /// The offline messages that do not count, and whose ids are not known yet.
+    storing_quiet: u64,
     /// The senders of recent messages that count.
     senders: BTreeMap<StoredMessageId, BareJid>,
 }
@@ -51,6 +53,13 @@ impl UnreadChats {
             None => self.quiet.extend((!counts).then_some(row)),
         }
         self.trim();
+    }
+
+    /// Records that the store begins or has finished to write an offline message that does not count.
+    pub(in crate::account) fn storing_quiet(&mut self, begins: bool) {
+        self.storing_quiet = self
+            .storing_quiet
+            .saturating_add_signed(if begins { 1 } else { -1 });
     }
 
     /// Marks the messages of a chat as read up to the id `last`, because another client has displayed them.
@@ -95,7 +104,8 @@ impl UnreadChats {
             .map(unread)
             .max();
         let quiet = self.quiet.iter().filter(|row| !sessions.have_row(**row));
-        offline.saturating_sub(quiet.count() as u64) + most.unwrap_or_default() as u64
+        offline.saturating_sub(quiet.count() as u64 + self.storing_quiet)
+            + most.unwrap_or_default() as u64
     }
 }
 
