@@ -20,6 +20,7 @@ SETTLE_SECONDS = 40
 PERIODS = 3
 PERIOD_SECONDS = 10
 LOGINS = 31
+PASSWORD = "correct-horse-battery"
 
 Node = kit.rookery.Rookery
 
@@ -39,14 +40,15 @@ def idle_percent(nodes: list[Node]) -> list[float]:
 def login_ms(node: Node) -> float:
     tls = ssl.create_default_context(cafile=node.development_ca)
     began = time.monotonic()
-    with kit.client.Client(node.ports["c2s_tls"], "user@localhost", tls).log_in(kit.rookery.PASSWORD, "", "PLAIN"):
+    with kit.client.Client(node.ports["c2s_tls"], "user@localhost", tls).log_in(PASSWORD, "", "PLAIN"):
         return (time.monotonic() - began) * 1000
 
 
 def measure(nodes: list[Node], postgres: Postgres, took: float) -> None:
     time.sleep(SETTLE_SECONDS)
     periods = [idle_percent(nodes) for _ in range(PERIODS)]
-    mean, most = (statistics.median(map(it, periods)) for it in (statistics.mean, max))
+    mean = statistics.median(statistics.mean(it) for it in periods)
+    most = statistics.median(max(it) for it in periods)
     [[connections]] = postgres.sql("postgres", "SELECT count(*) FROM pg_stat_activity WHERE datname = 'growth'")
     login = statistics.median(login_ms(nodes[it % len(nodes)]) for it in range(LOGINS))
     print(f"| {len(nodes)} | {took:.0f} | {mean:.2f} | {most:.2f} | {login:.0f} | {connections} |", flush=True)
@@ -78,7 +80,7 @@ def main() -> None:
                 node.override({"cluster.listen": node.address("cluster"), "cluster.peers": nodes[0].address("cluster")})
                 node.start()
                 if len(nodes) == 1:
-                    node.add_accounts(["user@localhost"])
+                    node.add_accounts(["user@localhost"], PASSWORD)
             while len(nodes) > count:
                 remove(nodes.pop(), nodes)
             measure(nodes, postgres, time.monotonic() - began)

@@ -56,7 +56,11 @@ class Autoscaling(unittest.TestCase):
         self.assertEqual(replicas(upgrade(render("postgres", ON), 0, ON)), 3)
 
     def test_it_turns_rebalancing_on_unless_the_configuration_says_otherwise(self):
-        for arguments, expected in [((), None), ((ON,), True), ((ON, "--set=config.cluster.auto_rebalance=false"), False)]:
+        for arguments, expected in [
+            ((), None),
+            ((ON,), True),
+            ((ON, "--set=config.cluster.auto_rebalance=false"), False),
+        ]:
             settings = tomllib.loads(only(render("postgres", *arguments), "ConfigMap")["data"]["rookery.toml"])
             self.assertEqual(settings["cluster"].get("auto_rebalance"), expected)
 
@@ -71,9 +75,13 @@ class Autoscaling(unittest.TestCase):
         for is_on in [False, True]:
             objects = render("postgres", ON, f"--set=autoscaling.scaleDown={json.dumps(is_on)}")
             down = only(objects, "HorizontalPodAutoscaler")["spec"]["behavior"]["scaleDown"]
-            self.assertEqual(down.get("policies"), [{"type": "Pods", "value": 1, "periodSeconds": 330}] if is_on else None)
+            self.assertEqual(
+                down.get("policies"), [{"type": "Pods", "value": 1, "periodSeconds": 330}] if is_on else None
+            )
             self.assertEqual(down.get("selectPolicy"), None if is_on else "Disabled")
-            self.assertEqual(only(objects, "StatefulSet")["spec"]["template"]["spec"]["automountServiceAccountToken"], is_on)
+            self.assertEqual(
+                only(objects, "StatefulSet")["spec"]["template"]["spec"]["automountServiceAccountToken"], is_on
+            )
             self.assertEqual(len(of_kind(objects, "Role", "RoleBinding")), 2 * is_on)
         self.assertEqual(template("postgres").stdout, template("postgres", "--set=autoscaling.scaleDown=false").stdout)
 

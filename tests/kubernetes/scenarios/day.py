@@ -18,7 +18,7 @@ from settings import CHART
 from steps import Expect
 
 NIGHT_CLIENTS = 90
-SEND_INTERVAL = 3
+SEND_INTERVAL = 6
 ORDERLY = Expect(longest_away=2)
 SIX_ON_THREE_NODES = "spread.nodes=preferred"
 AUTOSCALING = (
@@ -26,7 +26,7 @@ AUTOSCALING = (
     "autoscaling.maxReplicas=6",
     f"autoscaling.connectionsPerPod={NIGHT_CLIENTS // 2 + 1}",
     "autoscaling.behavior.scaleUp.stabilizationWindowSeconds=30",
-    "autoscaling.behavior.scaleDown.stabilizationWindowSeconds=15",
+    "autoscaling.behavior.scaleDown.stabilizationWindowSeconds=45",
     "autoscaling.behavior.scaleDown.policies[0].type=Pods",
     "autoscaling.behavior.scaleDown.policies[0].value=1",
     "autoscaling.behavior.scaleDown.policies[0].periodSeconds=100",

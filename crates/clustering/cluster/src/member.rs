@@ -130,9 +130,8 @@ impl RaftMember {
 
     /// The member ids of the Raft voters: one set, or the old and the new set during a change (joint consensus).
     pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
-        let metrics = self.raft.metrics().borrow().clone();
-        let group = metrics.membership_config.membership();
-        group.get_joint_config().clone()
+        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        group.membership().get_joint_config().clone()
     }
 
     /// Commits a command through the leader, and returns once this node has applied it.

@@ -13,13 +13,11 @@ use rookery_telemetry::{GaugeFamily, MetricRegistry};
 use tokio::time::{Instant, sleep};
 
 use crate::settings::RunningSettings;
-use policy::{Activity, Load, Observation, Policy};
+use policy::{Activity, Load, Observation, Policy, Round};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Counting scans the routing table, so the interval is at least this many times as long as that takes.
 const COUNT_COST_FACTOR: u32 = 200;
-/// Maximum sessions per second that leave this node.
-const RATE: u32 = 50;
 
 /// Evens out this node's share of the sessions.
 #[derive(Debug)]
@@ -81,7 +79,7 @@ impl AutoRebalance {
         (Load { own, sessions }, took)
     }
 
-    async fn step(&mut self, load: Load, wait: Duration) -> (Activity, Option<Duration>) {
+    async fn step(&mut self, load: Load, wait: Duration) -> (Activity, Option<Round>) {
         let obstacle = if load.has_surplus() && !self.policy.is_paused(Instant::now()) {
             self.obstacle().await
         } else {
@@ -120,11 +118,11 @@ impl AutoRebalance {
         }
     }
 
-    async fn apply(&mut self, activity: Activity, round: Option<Duration>) {
+    async fn apply(&mut self, activity: Activity, round: Option<Round>) {
         let before = std::mem::replace(&mut self.activity, activity);
         if round.is_some() || before == Activity::Moving && activity != before {
-            let age = round.map_or(0, |it| it.as_secs_f64().ceil() as u32);
-            let rate = round.map_or(0, |_| RATE);
+            let age = round.map_or(0, |it| it.age.as_secs_f64().ceil() as u32);
+            let rate = round.map_or(0, |it| it.rate);
             // A request to this node itself cannot fail.
             drop(
                 self.sessions

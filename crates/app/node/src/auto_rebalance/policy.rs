@@ -54,6 +54,15 @@ pub(super) struct Observation {
     pub(super) tried: u64,
 }
 
+/// A request to move the surplus.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Round {
+    /// Younger sessions stay.
+    pub(super) age: Duration,
+    /// Sessions per second.
+    pub(super) rate: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Policy {
     nodes: Vec<NodeProcessId>,
@@ -85,6 +94,12 @@ impl Load {
     fn is_uneven(&self) -> bool {
         let (mean, counts) = (self.mean(), self.sessions.values().copied());
         counts.clone().any(|it| it.abs_diff(mean) > 1) && is_uneven(counts)
+    }
+
+    /// A node with few sessions may be a small one. One with 100 moves 5 a second, and one with 40,000 moves 100.
+    fn rate(&self) -> u32 {
+        let own = self.sessions.get(&self.own).copied().unwrap_or_default();
+        u32::try_from(own.isqrt() / 2).unwrap_or(u32::MAX).max(2)
     }
 
     pub(super) fn has_surplus(&self) -> bool {
@@ -120,14 +135,14 @@ impl Policy {
         (self.pass, self.pause) = (None, Some((now + MAX_PAUSE, Activity::Waiting)));
     }
 
-    /// Returns the activity, and the minimum age of the sessions if a round must begin. Other activities than
+    /// Returns the activity, and a round if one must begin. Other activities than
     /// [`Activity::Moving`] end a round.
     pub(super) fn step(
         &mut self,
         seen: &Observation,
         wait: Duration,
         now: Instant,
-    ) -> (Activity, Option<Duration>) {
+    ) -> (Activity, Option<Round>) {
         if !self.nodes.iter().eq(seen.load.sessions.keys()) {
             *self = Self {
                 nodes: seen.load.sessions.keys().copied().collect(),
@@ -179,7 +194,8 @@ impl Policy {
             self.missed = missed;
             return (self.end_pass(Activity::NoneMovable, wait, now), None);
         }
-        (Activity::Moving, Some(now - pass.cut_off))
+        let (age, rate) = (now - pass.cut_off, seen.load.rate());
+        (Activity::Moving, Some(Round { age, rate }))
     }
 
     fn end_pass(&mut self, why: Activity, wait: Duration, now: Instant) -> Activity {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use rookery_routing::NodeProcessId;
 use tokio::time::Instant;
 
-use super::policy::{Activity, Load, Observation, Policy};
-use super::{INTERVAL, RATE};
+use super::INTERVAL;
+use super::policy::{Activity, Load, Observation, Policy, Round};
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -16,6 +16,7 @@ struct Node {
     /// Each session's arrival and number of moves, oldest first.
     sessions: Vec<(Instant, u32)>,
     left: usize,
+    rate: u32,
     tried: u64,
     activity: Option<Activity>,
 }
@@ -72,13 +73,14 @@ impl Model {
         };
         let (activity, round) = node.policy.step(&seen, WAIT, self.now);
         node.activity = Some(activity);
-        if let Some(age) = round {
+        if let Some(Round { age, rate }) = round {
+            node.rate = rate;
             let old = node.sessions.partition_point(|it| self.now - it.0 >= age);
             node.left = old.min(node.sessions.len() - mean);
         } else if activity != Activity::Moving {
             node.left = 0;
         }
-        let batch = node.left.min(2 * RATE as usize);
+        let batch = node.left.min(2 * node.rate as usize);
         (node.left, node.tried) = (node.left - batch, node.tried + batch as u64);
         for (_, moves) in node.sessions.drain(..batch).collect::<Vec<_>>() {
             self.random = self

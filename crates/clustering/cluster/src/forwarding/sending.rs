@@ -39,7 +39,7 @@ struct QueueAgeSamples(VecDeque<(u64, Instant)>);
 
 /// Sends a queue's messages to the peer, and updates the queue's metrics, until the queue is closed.
 pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<PeerForwarderState>) {
-    future::join(send(&queue, &shared), sample_metrics(&queue)).await;
+    future::join(send(&queue, &shared), sample_metrics(&queue, &shared)).await;
 }
 
 async fn send(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) {
@@ -125,14 +125,18 @@ impl Stream for OutgoingBatchStream {
 }
 
 /// Samples the queue's size and age for the metrics, until the queue is closed.
-async fn sample_metrics(queue: &PeerQueue) {
+async fn sample_metrics(queue: &PeerQueue, shared: &PeerForwarderState) {
     let mut marks = QueueAgeSamples::default();
     while let Some(depth) = queue.depth() {
         let gauge = |size: usize| i64::try_from(size).unwrap_or(i64::MAX);
         queue.metrics.messages.set(gauge(depth.messages));
         queue.metrics.bytes.set(gauge(depth.bytes));
         queue.metrics.oldest.set(marks.age(depth, Instant::now()));
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let spacing = match depth.messages {
+            0 => crate::monitor::poll_spacing(shared.queues.read().len() + 1),
+            _ => 1,
+        };
+        tokio::time::sleep(SAMPLE_INTERVAL * spacing).await;
     }
     queue.metrics.messages.set(0);
     queue.metrics.bytes.set(0);
