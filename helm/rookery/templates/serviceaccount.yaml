@@ -8,7 +8,7 @@ metadata:
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
-# The server does not use the Kubernetes API. A workload identity comes with a token of its own.
+# The StatefulSet asks for a token where it needs one. A workload identity comes with a token of its own.
 automountServiceAccountToken: false
 {{- end }}
 {{- end }}

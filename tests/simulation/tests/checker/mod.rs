@@ -359,10 +359,8 @@ impl Checker {
         if let Some(row) = delivery.recovery.row() {
             if is_delayed {
                 self.handed_stored(&account, number, to);
-                hazards.extend(
-                    self.is_addressee(&account, row, to)
-                        .then_some(Hazard::NewMessageDuringReplay),
-                );
+                let is_new = self.is_addressee(&account, row, to);
+                hazards.extend(is_new.then_some(Hazard::NewMessageDuringReplay));
             } else {
                 self.handed_original(&account, number, to);
             }

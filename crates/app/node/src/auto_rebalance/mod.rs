@@ -121,7 +121,9 @@ impl AutoRebalance {
     async fn apply(&mut self, activity: Activity, round: Option<Round>) {
         let before = std::mem::replace(&mut self.activity, activity);
         if round.is_some() || before == Activity::Moving && activity != before {
-            let age = round.map_or(0, |it| it.age.as_secs_f64().ceil() as u32);
+            let age = round.map_or(0, |it| {
+                u32::try_from(it.age.as_secs() + 1).unwrap_or(u32::MAX)
+            });
             let rate = round.map_or(0, |it| it.rate);
             // A request to this node itself cannot fail.
             drop(

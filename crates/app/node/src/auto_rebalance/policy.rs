@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 /// Each pass is followed by a pause this many times as long as the last one, until the members change.
 const PAUSE_FACTOR: u32 = 4;
-const MAX_PAUSE: Duration = Duration::from_hours(1);
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// The pause after clients have not reached the emptier nodes.
-const GIVE_UP_PAUSE: Duration = Duration::from_hours(24);
+const GIVE_UP_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// A pass is judged once a random load balancer would have sent this many of its clients to the emptier nodes, and at
 /// least a fiftieth of a node's sessions.
 const MIN_EVIDENCE: u64 = 6;

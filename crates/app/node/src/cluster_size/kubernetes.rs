@@ -26,6 +26,10 @@ pub(super) async fn read_scale(path: &str) -> Result<Scale, Box<dyn Error + Send
         (tls, std::fs::read_to_string(token))
     })
     .await?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "Kubernetes sets these, and they are no settings"
+    )]
     let variable = |name| std::env::var(name).map_err(|_| format!("{name} is not set"));
     let (host, port) = (
         variable("KUBERNETES_SERVICE_HOST")?,

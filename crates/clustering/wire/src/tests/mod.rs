@@ -186,6 +186,9 @@ fn directory(lines: &mut GoldenBytesChecker) {
         stopping: true,
         ..status
     });
+}
+
+fn leases(lines: &mut GoldenBytesChecker) {
     lines.add(SecretResponse {
         secret: text("secret"),
     });
@@ -515,6 +518,7 @@ fn every_message_matches_its_golden_bytes() {
     for add in [
         raft,
         directory,
+        leases,
         sessions,
         parts,
         from_session,

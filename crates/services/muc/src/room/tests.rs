@@ -67,8 +67,6 @@ fn a_phone_that_is_removed_for_overload_is_woken_from_the_refused_message_on() {
     use rookery_stanza::payload::room_update::{RoomUpdate, follow_request};
     for is_phone in [false, true] {
         let mut fixture = open_room("");
-        // A message's id gives its time, which must be after the join.
-        fixture.rows = 1 << 40;
         fixture.send_as(1, &action((1, 0, 0)));
         let (room, phone) = (
             &mut fixture.home.room,
@@ -76,10 +74,8 @@ fn a_phone_that_is_removed_for_overload_is_woken_from_the_refused_message_on() {
         );
         room.handle(follow_request(&phone, room.jid(), is_phone), None, 1_000);
         for id in ["taken", "refused", "later"] {
-            let xml = format!(
-                "<message type='groupchat' id='{id}' to='{ROOM}'><body>hi</body></message>"
-            );
-            fixture.send_as(0, &xml);
+            let xml = format!("<message type='groupchat' id='{id}' from='{ROOM}/n0'/>");
+            room.add_to_history(Stanza::parse_trusted(xml.into()).unwrap(), 2_000);
         }
         let error = format!(
             "<message type='error' id='refused' to='{ROOM}/n0'><error type='wait'>\
