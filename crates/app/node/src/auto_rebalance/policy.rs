@@ -21,7 +21,7 @@ const GIVE_UP_PAUSE: Duration = Duration::from_secs(24 * 3600);
 const MIN_EVIDENCE: u64 = 6;
 
 label! {
-    /// What automatic rebalancing does on a node.
+    /// The state of automatic rebalancing on a node.
     pub(crate) enum Activity("state") {
         Off = "off",
         Balanced = "balanced",
