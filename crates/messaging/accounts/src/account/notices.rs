@@ -207,8 +207,8 @@ impl Account {
     }
 }
 
-/// Removes the delay stamp that a session adds to a message that it returns.
-fn without_delay(message: &Stanza) -> Stanza {
+/// Removes the delay stamp that a session or a room adds to an earlier message.
+pub(super) fn without_delay(message: &Stanza) -> Stanza {
     let mut message = message.clone();
     message.retain(|it| it.namespace() != ns::DELAY);
     message

@@ -10,6 +10,7 @@ use rookery_xml::Element;
 
 use super::effect::{AccountEffect, AccountInputOutcome};
 use super::events::MessageArrival;
+use super::notices::without_delay;
 use super::push::Notice;
 use super::rooms::LoggedMessage;
 use super::session::AccountSession;
@@ -121,7 +122,9 @@ impl Account {
         }
         for message in &update.stanzas {
             if self.still_passes_filters(message, cx) {
-                self.add_notice(Notice::of_room(message, update.header.nick.as_deref()), cx);
+                // A message from the room's history shows its position only without the stamp.
+                let (message, nick) = (without_delay(message), update.header.nick.as_deref());
+                self.add_notice(Notice::of_room(&message, nick), cx);
             }
         }
     }
