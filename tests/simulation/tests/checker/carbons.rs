@@ -1,17 +1,13 @@
 //! Checks of carbon copies (XEP-0280 §7, §8).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use rookery_stanza::{BareJid, StoredMessageId};
-use tokio::time::Instant;
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 
 use super::Breach;
 use super::sessions::TrackedSession;
 use super::{Checker, StreamId};
-
-/// A message is settled at its account's home. Its copy may take this long from there to a session on another node.
-const LAST_HOP: Duration = Duration::from_millis(20);
+use crate::inspect;
 
 /// The sessions of one account that get a message or its carbon copy.
 #[derive(Debug, Default)]
@@ -23,7 +19,8 @@ pub(super) struct CarbonRecipients {
     /// Sessions that got the original.
     direct: BTreeSet<StreamId>,
     is_received: bool,
-    stored_at: Option<Instant>,
+    /// Sessions on other nodes to which the account's actor has sent a copy.
+    posted: BTreeSet<StreamId>,
 }
 
 impl Checker {
@@ -48,7 +45,14 @@ impl Checker {
         let copied = self.copied.entry((account.clone(), number)).or_default();
         copied.expected = expected;
         copied.is_received = is_received;
-        copied.stored_at = Some(Instant::now());
+    }
+
+    /// Records a stanza that is on its way to a session on another node, if it is a carbon copy.
+    pub(crate) fn copy_posted(&mut self, account: BareJid, stanza: &Stanza, to: StreamId) {
+        let number = inspect::carbon(stanza).and_then(|_| inspect::number_in(stanza.payload()));
+        if let Some(copied) = number.and_then(|it| self.copied.get_mut(&(account, it))) {
+            copied.posted.insert(to);
+        }
     }
 
     /// Stops expecting that the session `stream` gets carbon copies of the messages that are still in flight. If `all`
@@ -59,8 +63,7 @@ impl Checker {
             // After the sender's node has crashed, the checker cannot tell whether a message is
             // still in flight, and assumes that it is.
             let is_in_flight = |it: &super::TrackedMessage| it.credit.is_none() || !it.is_settled();
-            let is_on_last_hop = copied.stored_at.is_some_and(|it| it.elapsed() < LAST_HOP);
-            if all || is_on_last_hop || message.is_some_and(is_in_flight) {
+            if all || copied.posted.contains(&stream) || message.is_some_and(is_in_flight) {
                 copied.expected.remove(&stream);
             }
         }

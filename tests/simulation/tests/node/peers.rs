@@ -73,6 +73,7 @@ impl InstrumentedPeerRouting {
                     if let Some(row) = delivery.recovery.row() {
                         checker.row_posted(key.jid.bare(), row, StreamId(key.id.0));
                     }
+                    checker.copy_posted(key.jid.bare(), &delivery.stanza, StreamId(key.id.0));
                     checker.may_be_refusal(&delivery.stanza);
                 }
             }
