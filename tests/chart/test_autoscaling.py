@@ -16,6 +16,8 @@ shutil.copytree(SOURCE, CONNECTED)
 (CONNECTED / "templates/_installed-statefulset.tpl").write_text(
     '{{- define "rookery.installedStatefulSet" }}{{ toJson .Values.global.installed }}{{ end }}'
 )
+lookups = CONNECTED / "templates/_lookup.tpl"
+lookups.write_text(lookups.read_text().replace('lookup "apps/v1" "StatefulSet" .Release.Namespace ""', "true"))
 
 ON = "--set=autoscaling.enabled=true"
 
@@ -50,6 +52,9 @@ class Autoscaling(unittest.TestCase):
         release = upgrade(upgrade(render("postgres", ON), 6), 6, "--set=replicaCount=5")
         self.assertEqual(replicas(release), 5)
         self.assertEqual(replicas(upgrade(release, 5)), 3)
+
+    def test_an_install_names_a_number_to_which_a_rollback_can_return(self):
+        self.assertEqual(replicas(render("postgres", ON, "--set-json=global.installed={}", chart=CONNECTED)), 3)
 
     def test_a_render_without_a_cluster_leaves_the_number_to_the_autoscaler(self):
         self.assertIsNone(replicas(render("postgres", ON)))

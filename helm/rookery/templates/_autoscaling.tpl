@@ -5,7 +5,7 @@ true
 {{- end -}}
 {{- end -}}
 
-{{/* Whether the pods run or will run a server that refuses the setting `cluster.auto_rebalance`: "true" or empty. */}}
+{{/* Whether the pods run or will run a server that refuses the settings of 0.3.0: "true" or empty. */}}
 {{- define "rookery.predatesRebalancing" -}}
 {{- $installed := include "rookery.installedStatefulSet" . | fromJson -}}
 {{- $image := (dig "spec" "template" "spec" "containers" (list dict) $installed | first).image | default "" -}}
@@ -21,9 +21,10 @@ true
 {{- end -}}
 
 {{/*
-The StatefulSet's number of pods, as JSON: `replicas`, unless the autoscaler sets it and no StatefulSet is known, and `keptFor`.
+The StatefulSet's number of pods, as JSON: `replicas`, unless the autoscaler sets it and Helm cannot see the cluster, and `keptFor`.
 
-Under an autoscaler, an upgrade repeats the current number, because dropping the field would reset it to 1. When autoscaling ends,
+Under an autoscaler, an upgrade repeats the current number, because dropping the field would reset it to 1. An install
+sets it too, or a rollback to it would drop the field. When autoscaling ends,
 that number stays until `replicaCount` changes from `keptFor`, which the StatefulSet remembers in an annotation.
 */}}
 {{- define "rookery.size" -}}
@@ -34,7 +35,8 @@ that number stays until `replicaCount` changes from `keptFor`, which the Statefu
 {{- $size := dict "replicas" $count -}}
 {{- if .Values.autoscaling.enabled -}}
 {{- /* An autoscaler does not start from 0 pods. */ -}}
-{{- $size = dict "replicas" (ternary (toString (int $current | default (int .Values.autoscaling.minReplicas))) "" (not (empty $installed))) "keptFor" $count -}}
+{{- $isKnown := not (empty (or $installed (include "rookery.seesCluster" .))) -}}
+{{- $size = dict "replicas" (ternary (toString (int $current | default (int .Values.autoscaling.minReplicas))) "" $isKnown) "keptFor" $count -}}
 {{- else if and (eq $keptFor $count) $current (ne (toString (int $current)) $count) -}}
 {{- $size = dict "replicas" (toString (int $current)) "keptFor" $count -}}
 {{- end -}}

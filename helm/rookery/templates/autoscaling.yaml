@@ -38,6 +38,8 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: {{ $name | quote }}
+  # On a change to KEDA, Helm creates the ScaledObject before it deletes this.
+  annotations: {validations.keda.sh/hpa-ownership: "false"}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name | quote }}}

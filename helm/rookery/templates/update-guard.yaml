@@ -46,11 +46,13 @@ spec:
         'the update waits because only ' + string(variables.ready) + ' of ' + string(variables.expected) + ' pods are ready, and ' +
         'continues when all are. If a pod needs the update to become ready, delete that pod with kubectl delete pod.'
     {{- if include "rookery.scalesDown" $ }}
+    # The controller deletes all surplus pods at once, so those with higher ordinals may still count as ready.
     - expression: >-
         !variables.owned || !variables.serving || !variables.scaledAway ||
-        variables.ready > (params.spec.replicas < 3 ? params.spec.replicas : 3)
+        variables.ready - (params.status.replicas > variables.index && variables.index >= 0 ? params.status.replicas - 1 - variables.index : 0) >
+        (params.spec.replicas < 3 ? params.spec.replicas : 3)
       reason: Forbidden
-      messageExpression: "'the scale-down waits because only ' + string(variables.ready) + ' pods are ready'"
+      messageExpression: "'the scale-down waits because too few of the remaining pods are ready'"
     {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -52,6 +52,12 @@ pub(crate) fn rebalance(
         let left: u64 = cluster.nodes.iter().map(|node: &Node| node.leaving).sum();
         if left == 0 || stop {
             use NodeTableColumn::{Address, Node, Sessions, State};
+            let serving = cluster.nodes.iter().filter(|it| it.serves());
+            if !stop && rookery_cluster::is_uneven(serving.map(|it| it.sessions)) {
+                crate::output::print_error(
+                    "the load is not even yet; sessions stay if they cannot resume or are younger than --min-age, and the load balancer may send clients back",
+                );
+            }
             return format.print(&cluster, |cluster| {
                 overview::table(cluster, &[Node, Address, State, Sessions])
             });

@@ -133,9 +133,9 @@ impl AutoRebalance {
             );
             self.requests += 1;
         }
+        self.node
+            .report_clients_return(activity == Activity::ClientsReturn);
         if activity != before {
-            self.node
-                .report_clients_return(activity == Activity::ClientsReturn);
             log(activity);
         }
     }

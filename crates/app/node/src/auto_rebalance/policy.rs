@@ -74,6 +74,8 @@ pub(super) struct Policy {
     pause: Option<(Instant, Activity)>,
     /// The arrivals that were expected in vain in the latest passes.
     missed: u64,
+    /// The nodes that had no session when it gave up. A load balancer may take minutes to add a node.
+    unreached: Vec<NodeProcessId>,
 }
 
 #[derive(Debug)]
@@ -143,12 +145,7 @@ impl Policy {
         wait: Duration,
         now: Instant,
     ) -> (Activity, Option<Round>) {
-        if !self.nodes.iter().eq(seen.load.sessions.keys()) {
-            *self = Self {
-                nodes: seen.load.sessions.keys().copied().collect(),
-                ..Self::default()
-            };
-        }
+        self.notice_new_nodes(&seen.load);
         if !seen.load.is_uneven() {
             (self.calm_since, self.missed) = (None, 0);
             self.pause.take_if(|it| it.1 == Activity::ClientsReturn);
@@ -185,6 +182,8 @@ impl Policy {
             0
         };
         if missed >= MIN_EVIDENCE.max(seen.load.mean() / 50) {
+            let empty = seen.load.sessions.iter().filter(|it| *it.1 == 0);
+            self.unreached = empty.map(|it| *it.0).collect();
             return (self.end_pass(Activity::ClientsReturn, wait, now), None);
         }
         if seen.is_moving {
@@ -196,6 +195,24 @@ impl Policy {
         }
         let (age, rate) = (now - pass.cut_off, seen.load.rate());
         (Activity::Moving, Some(Round { age, rate }))
+    }
+
+    /// Starts afresh when the nodes change, and tries again when the load balancer reaches one for the first time.
+    fn notice_new_nodes(&mut self, load: &Load) {
+        if !self.nodes.iter().eq(load.sessions.keys()) {
+            *self = Self {
+                nodes: load.sessions.keys().copied().collect(),
+                ..Self::default()
+            };
+        }
+        if self
+            .unreached
+            .iter()
+            .any(|it| load.sessions.get(it) > Some(&0))
+        {
+            (self.unreached, self.missed) = (Vec::new(), 0);
+            self.pause.take_if(|it| it.1 == Activity::ClientsReturn);
+        }
     }
 
     fn end_pass(&mut self, why: Activity, wait: Duration, now: Instant) -> Activity {

@@ -158,6 +158,16 @@ fn it_gives_up_if_clients_do_not_reach_the_emptier_nodes() {
 }
 
 #[test]
+fn it_continues_when_a_slow_load_balancer_sends_a_client_to_the_new_node() {
+    let mut model = Model::new(&[300, 300, 300, 0], 0);
+    model.run(5, |random, _| random % 3);
+    assert_eq!(model.nodes[0].activity, Some(Activity::ClientsReturn));
+    model.nodes[3].sessions.push((model.now, 0));
+    model.run(10, RANDOM);
+    assert!(model.is_even());
+}
+
+#[test]
 fn an_obstacle_stops_the_moves_until_it_has_been_gone_for_a_while() {
     let mut model = Model::new(&[30_000, 0, 0], 0);
     model.run(1, RANDOM);

@@ -124,7 +124,7 @@ impl Cluster {
             )),
             _ if node.clients_return => Some(format!(
                 "{node} has given up rebalancing, because the load balancer does not send its clients to the emptier \
-                 nodes: turn session affinity off, check that it knows all nodes, and run `rookery cluster rebalance`"
+                 nodes: turn session affinity off, check that it knows all nodes, and run `rookery cluster rebalance --min-age 0`"
             )),
             _ => None,
         }
