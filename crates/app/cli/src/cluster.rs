@@ -2,10 +2,11 @@
 
 use clap::Subcommand;
 use rookery_admin::cluster::Cluster;
-use rookery_admin::operations::TransferLeader;
+use rookery_admin::operations::{NodeHealth, ServiceState, TransferLeader};
 
 use crate::exit::CliError;
 use crate::format::{JsonFlag, OutputFormat};
+use crate::output;
 use crate::overview::{self, NodeTableColumn};
 use crate::rebalance::{RebalanceArgs, rebalance};
 use crate::reform::reform;
@@ -19,6 +20,8 @@ pub(crate) enum ClusterCommand {
     /// List the members, and which of them vote
     Members(JsonFlag),
     /// Check the cluster's health and print its problems: exit code 0 or 3; for monitoring
+    ///
+    /// A degraded service is printed too, but leaves the exit code at 0.
     Check(JsonFlag),
     /// Move sessions from overloaded nodes to the others, for example after adding nodes
     Rebalance(RebalanceArgs),
@@ -53,7 +56,7 @@ pub(crate) fn execute(
             use NodeTableColumn::{Address, Node, Role, State};
             overview::table(cluster, &[Node, Address, Role, State])
         }),
-        ClusterCommand::Check(flag) => check(format.or(flag), &cluster()?),
+        ClusterCommand::Check(flag) => check(format.or(flag), config),
         ClusterCommand::Rebalance(options) => rebalance(options, config, format),
         ClusterCommand::Reform { confirm } => reform(confirm.as_deref(), config, format),
     }
@@ -77,13 +80,36 @@ pub(crate) fn raft(
     }
 }
 
-fn check(format: OutputFormat, cluster: &Cluster) -> Result<(), CliError> {
-    let problems = cluster.problems();
+/// A degraded service changes neither the exit code nor the JSON, so that it cannot block the rollout that repairs it.
+fn check(format: OutputFormat, config: &RookeryConfig) -> Result<(), CliError> {
+    let mut server = AdminRequestTarget::connect(config)?;
+    let problems = server.cluster()?.problems();
     format.print(&problems, |_| String::new())?;
-    if problems.is_empty() {
-        return format.print_progress("all is well");
+    let degraded: Vec<_> = match server.call(&NodeHealth {}) {
+        Ok(health) => health
+            .services
+            .iter()
+            .filter_map(ServiceState::problem)
+            .collect(),
+        Err(error) => vec![format!(
+            "the services' states are unknown: {}",
+            error.lines().join("; ")
+        )],
+    };
+    for line in &degraded {
+        match format {
+            OutputFormat::Table => output::print(line)?,
+            OutputFormat::Json => output::print_error(line),
+        }
     }
-    Err(CliError::RefusedWithDetails(problems))
+    if !problems.is_empty() {
+        return Err(CliError::RefusedWithDetails(problems));
+    }
+    format.print_progress(if degraded.is_empty() {
+        "all is well"
+    } else {
+        "the nodes themselves are well"
+    })
 }
 
 /// Finds a node by its id, its address, or the host part of its address.

@@ -15,7 +15,7 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 17] = [
+const GROUPS: [(&str, &str); 18] = [
     (
         "auth",
         "Explain a user's login, and link accounts to a directory",
@@ -32,11 +32,18 @@ const GROUPS: [(&str, &str); 17] = [
     ("name", "List, reserve and release account names"),
     ("session", "List and end sessions, and list failed logins"),
     ("trace", "Follow one account's stanzas"),
+    (
+        "sender",
+        "Slow down or block an account, a host, a client address or a remote domain",
+    ),
     ("roster", "Read and change an account's contacts"),
     ("blocklist", "Read and change an account's block list"),
     ("vcard", "Read and replace an account's vCard"),
     ("private", "Read and replace an account's private XML"),
-    ("message", "Send messages, stanzas and announcements"),
+    (
+        "message",
+        "Send messages, stanzas and announcements, and look up stored messages",
+    ),
     ("motd", "Set, show and delete the message of the day"),
     ("pubsub", "List and delete pubsub and PEP nodes"),
     ("file", "List and delete uploaded files"),
@@ -63,9 +70,13 @@ pub(crate) fn add_to(mut root: Command) -> Command {
         root = root.subcommand(group.subcommand_required(true).arg_required_else_help(true));
     }
     for operation in AnyOperation::all() {
-        if let Some([group, name]) = operation.spec.command {
-            root = root.mut_subcommand(group, |group| group.subcommand(command(name, operation)));
-        }
+        root = match operation.spec.command {
+            Some([name, ""]) => root.subcommand(command(name, operation).display_order(order)),
+            Some([group, name]) => {
+                root.mut_subcommand(group, |group| group.subcommand(command(name, operation)))
+            }
+            None => root,
+        };
     }
     root
 }
@@ -110,7 +121,7 @@ fn argument(field: &RequestField, is_positional: bool) -> Arg {
 /// Finds the operation that a command line names, unless its command is hand-written.
 pub(crate) fn find(root: &ArgMatches) -> Option<(AnyOperation, &ArgMatches)> {
     let (group, matches) = root.subcommand()?;
-    let (name, matches) = matches.subcommand()?;
+    let (name, matches) = matches.subcommand().unwrap_or(("", matches));
     let operation = AnyOperation::all().find(|it| it.spec.command == Some([group, name]))?;
     Some((operation, matches))
 }

@@ -74,9 +74,9 @@ pub struct RookeryConfig {
     pub backup: BackupConfig,
 }
 
-/// `[backup]`: where `rookery backup create` keeps dated backups when it is given no file. Only commands read these
-/// settings. Give each deployment a place of its own.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// `[backup]`: where `rookery backup create` keeps dated backups when it is given no file. Give each deployment a
+/// place of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct BackupConfig {
@@ -84,6 +84,18 @@ pub struct BackupConfig {
     pub directory: Option<PathBuf>,
     /// An S3 bucket to use instead of a directory.
     pub bucket: rookery_files::S3BucketConfig,
+    /// `rookery node health` reports the last backup when it is older than this. 0: never.
+    pub max_age_seconds: u64,
+}
+
+impl Default for BackupConfig {
+    fn default() -> Self {
+        Self {
+            directory: None,
+            bucket: rookery_files::S3BucketConfig::default(),
+            max_age_seconds: 36 * 3600,
+        }
+    }
 }
 
 /// `[[host]]`: a served domain. Add one table per host, each with its own certificate and

@@ -13,7 +13,7 @@ use crate::error::NodeError;
 use crate::{components, service_names};
 use rookery_config::RookeryConfig;
 
-fn uploads_accepted(config: &RookeryConfig) -> bool {
+pub(crate) fn uploads_accepted(config: &RookeryConfig) -> bool {
     config.uploads.has_store(config.cluster.listen.is_some())
 }
 

@@ -48,6 +48,7 @@ mod relay;
 mod rooms;
 mod saved_sessions;
 mod scopes;
+mod service_health;
 mod service_names;
 mod settings;
 mod signals;

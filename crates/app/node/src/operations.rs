@@ -38,6 +38,7 @@ struct SessionAdmin(AccountRouter);
 
 #[derive(Debug)]
 struct HealthAdmin {
+    settings: RunningSettings,
     health: NodeHealth,
     stores: OpenedStores,
 }
@@ -85,6 +86,7 @@ impl NodeContext {
             failed_logins: authenticator.failed_logins().clone(),
             homes: Arc::clone(homes),
             health: Arc::new(HealthAdmin {
+                settings: self.settings.clone(),
                 health: self.health.clone(),
                 stores: accounts.stores.clone(),
             }),
@@ -195,6 +197,10 @@ impl LinkSettings for RunningLinkSettings {
 }
 
 impl HealthReporter for HealthAdmin {
+    fn unused_services(&self) -> Vec<rookery_telemetry::Service> {
+        crate::service_health::unused(&self.settings.get())
+    }
+
     fn problems(&self) -> Vec<String> {
         let closed = self.health.gates().filter(|(_, is_open)| !is_open);
         let gates = closed.filter_map(|(gate, _)| match gate {

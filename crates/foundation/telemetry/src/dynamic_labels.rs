@@ -40,8 +40,11 @@ impl<M: MetricHandle, L: MetricLabelSet> DynamicLabelMetric<M, L> {
     /// The metric handles for one label value, created at zero on first use. This takes a lock, so keep the result.
     pub fn of(&self, value: &str) -> LabeledMetric<M, L> {
         let mut families = self.families.lock();
-        let is_new = !families.contains_key(value);
-        let value = if is_new && families.len() >= MAX_LABEL_VALUES {
+        if let Some(known) = families.get(value) {
+            return known.clone();
+        }
+        let named = families.len() - usize::from(families.contains_key(OVERFLOW_LABEL_VALUE));
+        let value = if named >= MAX_LABEL_VALUES {
             OVERFLOW_LABEL_VALUE
         } else {
             value

@@ -2,13 +2,13 @@
 //!
 //! Every crate declares its metrics in its own `metrics.rs`, as a struct of handles created from a [`MetricRegistry`]. A
 //! label is an enum ([`label!`]) or a configured name ([`CardinalityLimitedMetric`]), never an untrusted string. So the number of series
-//! is known at start-up, and each series exists at zero. Only the peers of a cluster are added at run time
+//! is known at start-up, and each series exists at zero. Only hosts and the peers of a cluster are added at run time
 //! ([`DynamicLabelMetric`]), up to a limit.
 //!
 //! A trace follows one login, or the stanzas of one socket read, through all nodes. [`Tracer`] makes the sampling
 //! decision, and a [`TraceSpan`] is one operation in the trace. Exporting spans is outside this crate.
 //!
-//! This crate does not know what is measured.
+//! [`ServiceHealth`] has the state of each service that users notice.
 
 mod aliases;
 mod dynamic_labels;
@@ -21,6 +21,7 @@ mod max_gauge;
 mod measure;
 mod registry;
 mod reloads;
+mod service_health;
 pub mod span;
 mod trace_config;
 mod tracer;
@@ -43,6 +44,7 @@ pub use measure::{
 };
 pub use registry::{MetricDescription, MetricKind, MetricRegistry};
 pub use reloads::{ReloadMetrics, ReloadedFileKind};
+pub use service_health::{Degradation, Fault, FaultMonitor, Service, ServiceHealth};
 pub use span::TraceSpan;
 pub use trace_config::{TracingConfig, TracingConfigError};
 pub use tracer::Tracer;

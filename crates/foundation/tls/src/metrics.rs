@@ -4,6 +4,7 @@ use rookery_telemetry::{
     CounterFamily, DynamicLabelMetric, Gauge, MetricRegistry, ReloadMetrics, ReloadedFileKind,
     label,
 };
+use rookery_telemetry::{Fault, FaultMonitor};
 
 label! {
     /// How a TLS handshake with a client ended.
@@ -38,6 +39,7 @@ label! {
 /// Handles to the metrics of certificates.
 #[derive(Clone, Debug)]
 pub(crate) struct CertificateMetrics {
+    pub(crate) rejected: FaultMonitor,
     not_after: DynamicLabelMetric<Gauge, ()>,
     pub(crate) reloads: CounterFamily<CertificateReloadResult>,
     files: ReloadMetrics,
@@ -48,6 +50,7 @@ pub(crate) struct CertificateMetrics {
 impl CertificateMetrics {
     pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
+            rejected: FaultMonitor::of(registry, Fault::CertificateRejected),
             not_after: registry.dynamic_family(
                 "tls_certificate_not_after_timestamp_seconds",
                 "Unix time at which each loaded certificate expires. The label names the \

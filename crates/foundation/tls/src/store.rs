@@ -400,6 +400,7 @@ impl CertificateReloadReport {
         for table in &self.changed {
             tracing::info!(table, "TLS files reloaded");
             metrics.reloads.of(CertificateReloadResult::Ok).increment();
+            metrics.rejected.require_success();
         }
         for (table, error) in &self.refused {
             tracing::error!(table, %error, "cannot reload TLS files; the previous ones stay in use");

@@ -1,20 +1,22 @@
 //! State shared by all client connections.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::AccountActors;
+use rookery_delivery::{AccountActors, TrafficMeter};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings};
 use rookery_stanza::{Condition, StanzaType};
 use rookery_stream::StartTlsPolicy;
+use rookery_telemetry::MetricLabel as _;
 use rookery_tls::ClientTlsAcceptor;
 
-use crate::admission::ClientConnectionLimiter;
+use crate::admission::{ClientConnectionLimiter, ClientConnectionSlot};
 use crate::config::ClientConnectionLimits;
 use crate::handshakes::HandshakeThrottle;
-use crate::login_limit::ConcurrentLoginLimit;
-use crate::metrics::C2sMetrics;
+use crate::login_limit::{ConcurrentLoginLimit, ConcurrentLoginSlot};
+use crate::metrics::{C2sMetrics, ClientListenerKind, ConnectionRejectReason};
 use crate::service::C2sStreamFeatureProvider;
 
 /// Settings and services shared by all client connections of a node.
@@ -52,6 +54,53 @@ pub(crate) struct ClientConnectionContext {
 // === impl ClientConnectionContext ===
 
 impl ClientConnectionContext {
+    /// Decides about a new connection, and reports that to the metrics and the health.
+    pub(crate) fn admit(
+        &self,
+        listener: ClientListenerKind,
+        address: IpAddr,
+        turn: ConcurrentLoginSlot,
+    ) -> Result<ClientConnectionSlot, ConnectionRejectReason> {
+        use ConnectionRejectReason as Reason;
+        let (metrics, limits) = (&self.metrics, self.traffic().limits());
+        let admitted = if limits
+            .of(&[], Some(address))
+            .is_some_and(|it| it.is_blocked())
+        {
+            Err(Reason::Blocked)
+        } else {
+            self.admission.admit(address, turn, self.clock.now())
+        };
+        match admitted.as_ref().map_err(|it| *it) {
+            Ok(_) => {
+                metrics.accepted.of(listener).increment();
+                metrics.at_capacity.succeeded();
+                metrics.address_limit.succeeded();
+            }
+            Err(reason @ (Reason::MaxConnections | Reason::Memory)) => {
+                metrics.at_capacity.failed(reason.value());
+            }
+            Err(
+                reason @ (Reason::AddressConnections
+                | Reason::AddressUnauthenticated
+                | Reason::AddressRate),
+            ) if self.authenticator.is_shared_address(address) => {
+                metrics.address_limit.failed(format_args!(
+                    "{}: {}",
+                    address.to_canonical(),
+                    reason.value()
+                ));
+            }
+            Err(_) => {}
+        }
+        admitted.inspect_err(|reason| metrics.rejected.of(listener, *reason).increment())
+    }
+
+    #[inline]
+    pub(crate) fn traffic(&self) -> &TrafficMeter {
+        &self.session_metrics.shared.traffic
+    }
+
     /// Counts, in the metrics, an error reply to a client's stanza that was rejected before it reached the session.
     pub(crate) fn count_error_reply(&self, kind: StanzaType, condition: Condition) {
         self.session_metrics

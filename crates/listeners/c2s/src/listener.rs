@@ -136,17 +136,9 @@ impl ClientAcceptLoop {
     }
 
     fn admit(&self, socket: TcpStream, peer: SocketAddr, turn: ConcurrentLoginSlot) {
-        let now = self.context.clock.now();
-        let admitted = self.context.admission.admit(peer.ip(), turn, now);
-        let handed_over = match admitted {
-            Ok(permit) => {
-                self.context.metrics.accepted.of(self.kind).increment();
-                self.dispatch_to_thread(socket, peer, permit)
-            }
-            Err(reason) => {
-                self.reject(reason);
-                self.send_rejection(socket)
-            }
+        let handed_over = match self.context.admit(self.kind, peer.ip(), turn) {
+            Ok(permit) => self.dispatch_to_thread(socket, peer, permit),
+            Err(_) => self.send_rejection(socket),
         };
         if let Err(error) = handed_over {
             tracing::debug!(%peer, %error, "new client dropped: cannot start its connection or send it a rejection");

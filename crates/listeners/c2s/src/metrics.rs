@@ -5,6 +5,7 @@ use rookery_telemetry::{
     CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, HistogramFamily, MetricRegistry,
     label,
 };
+use rookery_telemetry::{Fault, FaultMonitor};
 
 use crate::config::ClientConnectionLimits;
 use crate::security::SessionSecurityGauges;
@@ -68,12 +69,17 @@ label! {
         Draining = "draining",
         /// A trusted proxy sent no valid PROXY protocol header.
         ProxyHeader = "proxy_header",
+/// An operator has blocked the address.
+Blocked = "blocked",
     }
 }
 
 /// Metrics of client connections and listeners.
 #[derive(Clone, Debug)]
 pub struct C2sMetrics {
+    pub(crate) address_limit: FaultMonitor,
+    pub(crate) at_capacity: FaultMonitor,
+    pub(crate) certificate: FaultMonitor,
     /// Open connections.
     pub connections: GaugeFamily<ClientListenerKind>,
     /// Accepted connections.
@@ -112,6 +118,9 @@ impl C2sMetrics {
     /// Registers the metrics.
     pub fn register(registry: &MetricRegistry) -> Self {
         Self {
+            address_limit: FaultMonitor::of(registry, Fault::AddressLimit),
+            at_capacity: FaultMonitor::of(registry, Fault::AtCapacity),
+            certificate: FaultMonitor::of(registry, Fault::CertificateRejected),
             connections: registry.gauges("connections", "Open client connections, by listener."),
             accepted: registry
                 .counters("connections_accepted_total", "Accepted client connections."),

@@ -72,6 +72,11 @@ impl ReadThrottle {
         Some(limiter)
     }
 
+    /// Pauses reading at least until then.
+    pub(crate) fn pause_until(&mut self, end: Instant) {
+        self.paused_until = self.paused_until.max(Some(end));
+    }
+
     /// End of the current read pause, if any.
     pub(crate) fn paused_until(&self) -> Option<Instant> {
         self.paused_until

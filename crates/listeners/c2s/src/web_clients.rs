@@ -69,13 +69,7 @@ impl WebClientAcceptor {
     ) -> Result<AdmittedWebClient, ConnectionRejectReason> {
         let context = &self.context;
         let turn = context.login_limit.enter().await;
-        let admitted = context
-            .admission
-            .admit(peer.ip(), turn, context.clock.now());
-        let permit = admitted.inspect_err(|reason| {
-            context.metrics.rejected.of(listener, *reason).increment();
-        })?;
-        context.metrics.accepted.of(listener).increment();
+        let permit = context.admit(listener, peer.ip(), turn)?;
         Ok(AdmittedWebClient {
             clients: self.clone(),
             listener,

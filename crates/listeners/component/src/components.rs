@@ -151,6 +151,12 @@ impl ComponentRegistry {
         self.inner.by_name.keys().map(String::as_str)
     }
 
+    /// Whether a component is connected to this node.
+    pub fn is_connected_here(&self, component: &str) -> bool {
+        self.with_outbox(component, |link| link.is_connected_here())
+            .unwrap_or(false)
+    }
+
     /// Waits until the node drains, so that components should reconnect to other nodes.
     pub(crate) async fn draining(&self) {
         let mut draining = self.inner.draining.subscribe();
@@ -298,9 +304,8 @@ impl DomainService for ComponentRegistry {
     }
 
     fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
-        let is_here = self.with_outbox(to.domain(), |link| link.is_connected_here());
         ResponsibleClusterNode::Connection {
-            is_here: is_here.unwrap_or(false),
+            is_here: self.is_connected_here(to.domain()),
         }
     }
 

@@ -1,6 +1,8 @@
 //! The receiving half of an s2s stream: routes stanzas to the accounts and rooms that they are for, and acknowledges
 //! them (XEP-0198) once they are delivered, stored or bounced.
 
+use rookery_delivery::SenderRates;
+use rookery_stanza::{Condition, StanzaError};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -58,7 +60,7 @@ pub(crate) struct StreamReceiveHalf {
     buffered: VecDeque<InboundStanza>,
     buffered_bytes: usize,
     joins: JoinPacer,
-    /// When to look again at the first buffered stanza, if it is a join that must wait.
+    /// When to look again at the first buffered stanza, if it is a join or its sender's limit makes it wait.
     join_retry_at: Option<Instant>,
     /// Limits the stanzas read per second.
     stanzas: Option<TokenBucket>,
@@ -182,7 +184,16 @@ impl StreamReceiveHalf {
                 }
                 break;
             }
-            if !self.dispatch_first(count) {
+            let rates = self
+                .buffered
+                .front()
+                .and_then(|it| self.sender_limit(it.as_ref().ok()?));
+            let rates = rates.filter(|it| !it.is_blocked());
+            if let Some(until) = self.paused_until.filter(|it| rates.is_some() && *it > now) {
+                self.join_retry_at = Some(until);
+                break;
+            }
+            if !self.dispatch_first(rates.map_or(count, |it| count.min(it.turn_size()))) {
                 return false;
             }
         }
@@ -206,6 +217,11 @@ impl StreamReceiveHalf {
                     {
                         return false;
                     }
+                    self.context.metrics.shared.traces.record_refusal(
+                        &fault.stanza,
+                        &fault.error,
+                        &self.context.clock,
+                    );
                     self.send_error_reply(fault.reply());
                 }
             }
@@ -226,6 +242,8 @@ impl StreamReceiveHalf {
             metrics.of(S2sDirection::In, stanza.kind.into()).increment();
         }
         let all = stanzas.len();
+        self.context.metrics.shared.traffic.record_remote(&stanzas);
+        self.apply_sender_limits(&mut stanzas);
         pubsub_block_lists::extract_block_list_stanzas(&self.context, &mut stanzas);
         let (tracker, new) = (InFlightCounter::default(), stanzas.len());
         let mut received = self.received.lock();
@@ -266,6 +284,31 @@ impl StreamReceiveHalf {
         drop(tracker);
         self.context.inlet.submit(brought, permit);
         true
+    }
+
+    /// The limit that an operator has set for the sender's domain.
+    fn sender_limit(&self, stanza: &Stanza) -> Option<SenderRates> {
+        let limits = self.context.metrics.shared.traffic.limits();
+        limits.of(&[stanza.from.as_ref()?.domain()], None)
+    }
+
+    /// Refuses the stanzas of blocked domains, and pauses reading for limited ones.
+    fn apply_sender_limits(&mut self, stanzas: &mut Vec<Stanza>) {
+        stanzas.retain(|stanza| {
+            let Some(rates) = self.sender_limit(stanza) else {
+                return true;
+            };
+            let (clock, traces) = (&self.context.clock, &self.context.metrics.shared.traces);
+            if rates.is_blocked() {
+                let error = StanzaError::new(Condition::PolicyViolation)
+                    .with_text("the sender's server is blocked");
+                traces.record_refusal(stanza, &error, clock);
+                self.send_error_reply(stanza.error_reply(&error));
+            } else if let Some(pause) = rates.spend(1, clock.now().into_std()) {
+                self.paused_until = self.paused_until.max(Some(clock.now() + pause));
+            }
+            !rates.is_blocked()
+        });
     }
 
     /// Sends an error reply to the remote server through its outbound queue, like any other stanza.

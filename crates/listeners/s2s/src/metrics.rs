@@ -2,6 +2,7 @@
 
 use rookery_delivery::StanzaKind;
 use rookery_telemetry::{Counter, CounterFamily2, Gauge, GaugeFamily, MetricRegistry, label};
+use rookery_telemetry::{Fault, FaultMonitor};
 
 label! {
     /// Direction of a connection or stanza.
@@ -40,6 +41,9 @@ label! {
 /// The federation metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct S2sMetrics {
+    pub(crate) shared: rookery_delivery::DeliveryMetrics,
+    pub(crate) unreachable: FaultMonitor,
+    pub(crate) dns: FaultMonitor,
     /// The node's budget of stanzas in flight.
     pub(crate) admission: rookery_delivery::StanzaAdmission,
     pub(crate) connections: GaugeFamily<S2sDirection>,
@@ -57,8 +61,35 @@ pub(crate) struct S2sMetrics {
 // === impl S2sMetrics ===
 
 impl S2sMetrics {
+    /// Counts an attempt to open a stream to `domain`, and reports it to the health.
+    pub(crate) fn count_outgoing(
+        &self,
+        domain: &str,
+        failure: Option<(S2sConnectOutcome, &dyn std::fmt::Display)>,
+    ) {
+        let outcome = failure.map_or(S2sConnectOutcome::Open, |it| it.0);
+        self.attempts.of(S2sDirection::Out, outcome).increment();
+        match failure {
+            Some((S2sConnectOutcome::Dns, error)) => {
+                return self
+                    .dns
+                    .failed_for(domain, format_args!("{domain}: {error}"));
+            }
+            Some((S2sConnectOutcome::NotFound, _)) => {}
+            Some((_, error)) if self.connections.of(S2sDirection::Out).get() == 0 => self
+                .unreachable
+                .failed_for(domain, format_args!("{domain}: {error}")),
+            // An open stream shows that the fault is the other server's.
+            _ => self.unreachable.succeeded(),
+        }
+        self.dns.succeeded();
+    }
+
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
+shared: rookery_delivery::DeliveryMetrics::of(registry),
+unreachable: FaultMonitor::of(registry, Fault::Unreachable),
+dns: FaultMonitor::of(registry, Fault::Dns),
             admission: rookery_delivery::StanzaAdmission::of(registry),
             connections: registry.gauges("s2s_connections", "Open s2s connections."),
             attempts: registry.counters2(

@@ -12,7 +12,7 @@ use crate::connect;
 use crate::connection::S2sConnection;
 use crate::context::S2sContext;
 use crate::link::{RemoteServerQueue, S2sResumptionState};
-use crate::metrics::{S2sConnectOutcome, S2sDirection};
+use crate::metrics::S2sDirection;
 use crate::outbound::{OutboundStreamOutcome, SendQueuedStanzasRequest};
 use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::received::settled;
@@ -159,7 +159,6 @@ impl FederationService {
         pair: &DomainPair,
         order: SendQueuedStanzasRequest,
     ) -> Result<bool, UnreachableReason> {
-        let attempts = &context.metrics.attempts;
         let wants_bidi = !context.drain.is_draining();
         // Boxed, because the future is large and not needed once the stream is open.
         let opening = Box::pin(connect::open(&context.connector, pair, wants_bidi));
@@ -174,9 +173,9 @@ impl FederationService {
         let (socket, stream) = match result {
             Ok(opened) => opened,
             Err(failure) => {
-                attempts
-                    .of(S2sDirection::Out, failure.metric_outcome())
-                    .increment();
+                context
+                    .metrics
+                    .count_outgoing(&pair.remote, Some((failure.metric_outcome(), &failure)));
                 tracing::info!(domain = pair.remote, %failure, "cannot open an s2s stream to a remote domain; its stanzas bounce unless a retry succeeds");
                 return if order.route.dedicated_local.is_none() && failure.is_about_sender() {
                     self.shared().with(&order.route, |link| {
@@ -190,9 +189,7 @@ impl FederationService {
                 };
             }
         };
-        attempts
-            .of(S2sDirection::Out, S2sConnectOutcome::Open)
-            .increment();
+        context.metrics.count_outgoing(&pair.remote, None);
         let connection = S2sConnection::opened(context, socket, stream, order);
         let metrics = context.metrics.clone();
         let running = async move {

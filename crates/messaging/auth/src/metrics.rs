@@ -3,6 +3,7 @@
 use rookery_telemetry::{
     Counter, CounterFamily, CounterFamily4, Gauge, MetricLabel, MetricRegistry, label,
 };
+use rookery_telemetry::{Fault, FaultMonitor};
 
 use crate::login::SaslLogin;
 use crate::mechanism::SaslMechanism;
@@ -91,6 +92,9 @@ pub struct LoginMetricGuard {
 /// Metrics of logins and FAST tokens.
 #[derive(Clone, Debug)]
 pub(crate) struct AuthMetrics {
+    pub(crate) blocked: FaultMonitor,
+    pub(crate) errors: FaultMonitor,
+    pub(crate) store: FaultMonitor,
     /// Logins by transport, profile, mechanism and result.
     pub(crate) logins: CounterFamily4<LoginTransport, SaslProfile, MechanismLabel, LoginResult>,
     /// Token lifecycle events.
@@ -106,6 +110,9 @@ pub(crate) struct AuthMetrics {
 impl AuthMetrics {
     pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
+            blocked: FaultMonitor::of(registry, Fault::AddressBlocked),
+            errors: FaultMonitor::of(registry, Fault::LoginError),
+            store: FaultMonitor::of(registry, Fault::LoginStore),
             logins: registry.counters4(
                 "logins_total",
                 "Login attempts. Profile `legacy`: RFC 6120 SASL; `fast`: with a token (XEP-0484). \

@@ -31,6 +31,7 @@ mod session;
 mod session_registry;
 mod session_transfer;
 mod stanza_traces;
+mod traffic;
 
 pub use admission::{SenderKind, StanzaAdmission};
 pub use block_updates::FederationBlockUpdate;
@@ -69,4 +70,8 @@ pub use session_transfer::{
     ClusterSessionRestore, ForwardedRequestHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };
-pub use stanza_traces::{MAX_TRACES, StanzaTraces, TracedStanza};
+pub use stanza_traces::{MAX_TRACES, MessageFate, StanzaTraces, TracedStanza};
+pub use traffic::{
+    RankingKind, Sender, SenderLimit, SenderLimits, SenderRates, TRAFFIC_MINUTES, TrafficMeter,
+    Usage, client_network,
+};

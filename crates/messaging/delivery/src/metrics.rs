@@ -147,6 +147,10 @@ pub struct DeliveryMetrics {
     pub admission: crate::StanzaAdmission,
     /// Traces a sample of the inbound stanzas.
     pub tracer: Tracer,
+    /// The traffic of each sender.
+    pub traffic: crate::TrafficMeter,
+    /// The accounts that an administrator traces.
+    pub traces: crate::StanzaTraces,
 }
 
 // === impl DeliveryMetrics ===
@@ -156,7 +160,10 @@ impl DeliveryMetrics {
     pub fn of(registry: &MetricRegistry) -> Self {
         let tracer = Tracer::of(registry);
         let admission = crate::StanzaAdmission::of(registry);
+        let traffic = crate::TrafficMeter::of(registry);
         registry.shared(|registry| Self {
+            traffic,
+            traces: crate::StanzaTraces::default(),
             tracer,
             admission,
             errors: registry.counters2("stanza_errors_total", "Stanza errors sent by the server."),

@@ -65,7 +65,13 @@ pub struct SessionRegistryGuard {
 impl SessionRegistry {
     /// Creates an empty registry whose sessions use `hooks`.
     pub fn new(hooks: Hooks) -> Self {
+        Self::with_traces(hooks, StanzaTraces::default())
+    }
+
+    /// Like [`Self::new`], with traces that others write to as well.
+    pub fn with_traces(hooks: Hooks, traces: StanzaTraces) -> Self {
         Self(Arc::new(RegistryState {
+            traces,
             hooks,
             ..RegistryState::default()
         }))

@@ -188,11 +188,29 @@ impl InstalledFeatures {
 
     /// Runs the filters on a stanza that a client of the account sent.
     pub fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        self.filter_outbound(stanza, account).0
+    }
+
+    /// Like [`Self::outbound`], with the [rule](StanzaFilter::rule) that has stopped the stanza.
+    pub fn filter_outbound(
+        &self,
+        stanza: &mut Stanza,
+        account: AccountView<'_>,
+    ) -> (FilterVerdict, &'static str) {
         self.run_filters(|filter| filter.outbound(stanza, account))
     }
 
     /// Runs the filters on a stanza for the account.
     pub fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        self.filter_inbound(stanza, account).0
+    }
+
+    /// Like [`Self::inbound`], with the [rule](StanzaFilter::rule) that has stopped the stanza.
+    pub fn filter_inbound(
+        &self,
+        stanza: &mut Stanza,
+        account: AccountView<'_>,
+    ) -> (FilterVerdict, &'static str) {
         self.run_filters(|filter| filter.inbound(stanza, account))
     }
 
@@ -254,18 +272,22 @@ impl InstalledFeatures {
     fn run_filters(
         &self,
         mut ask: impl FnMut(&dyn StanzaFilter) -> FilterVerdict,
-    ) -> FilterVerdict {
+    ) -> (FilterVerdict, &'static str) {
         let ask_all = AssertUnwindSafe(|| {
             for filter in &self.inner.filters {
                 match ask(&**filter) {
                     FilterVerdict::Pass => {}
-                    verdict => return verdict,
+                    verdict => return (verdict, filter.rule()),
                 }
             }
-            FilterVerdict::Pass
+            (FilterVerdict::Pass, "")
         });
-        catch_unwind(ask_all)
-            .unwrap_or_else(|_| FilterVerdict::Refuse(Condition::InternalServerError.into()))
+        catch_unwind(ask_all).unwrap_or_else(|_| {
+            (
+                FilterVerdict::Refuse(Condition::InternalServerError.into()),
+                "a filter that has failed",
+            )
+        })
     }
 
     /// Notifies the features of a presence broadcast, and returns the actions that they request.

@@ -20,6 +20,11 @@ pub enum FilterVerdict {
 ///
 /// A filter that panics fails closed: the stanza is refused with `internal-server-error`.
 pub trait StanzaFilter: Send + Sync + 'static {
+    /// The filter's name in a trace.
+    fn rule(&self) -> &'static str {
+        "a feature's filter"
+    }
+
     /// Filters a stanza from a client of the account, after `from` is stamped and before routing.
     fn outbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> FilterVerdict {
         FilterVerdict::Pass

@@ -72,6 +72,7 @@ impl SessionActor {
                 allowed.push(stanza);
                 continue;
             };
+            self.observe_failed_check(&stanza, &error);
             if let Some(reply) = stanza.error_reply(&error) {
                 let metrics = &self.shared.metrics.shared;
                 metrics.count_error_reply(stanza.kind, error.condition);

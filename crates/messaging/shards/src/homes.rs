@@ -108,6 +108,7 @@ impl AccountRouter {
             features: parts.features,
             services: shards.services.clone(),
             hooks: parts.hooks,
+            traces: metrics.shared.traces.clone(),
             privileged_iq_key: parts.privileged_iq_key,
         });
         let entities = StoreAndMessageLog {

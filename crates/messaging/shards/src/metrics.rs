@@ -7,8 +7,8 @@ use rookery_extension::VirtualHosts;
 use rookery_stanza::BareJid;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    CardinalityLimitedMetric, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily,
-    Histogram, MaxGauge, MetricRegistry, label,
+    Counter, CounterFamily, CounterFamily2, DynamicLabelMetric, Gauge, GaugeFamily, Histogram,
+    MaxGauge, MetricRegistry, label,
 };
 
 const SESSIONS_HELP: &str = "Sessions with a bound resource. `inactive`: the client has declared itself \
@@ -150,8 +150,8 @@ label! {
 /// second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct RouterMetrics {
-    pub(crate) sessions: CardinalityLimitedMetric<Gauge, (SessionStateLabel,)>,
-    pub(crate) users_online: CardinalityLimitedMetric<Gauge, ()>,
+    pub(crate) sessions: DynamicLabelMetric<Gauge, (SessionStateLabel,)>,
+    pub(crate) users_online: DynamicLabelMetric<Gauge, ()>,
     pub(crate) actors: GaugeFamily<StateMachineLabel>,
     pub(crate) waiting: GaugeFamily<QueueKindLabel>,
     /// The longest input queue of any account; sampled once a second.
@@ -185,15 +185,17 @@ impl RouterMetrics {
     }
 
     pub(crate) fn new(registry: &MetricRegistry, hosts: &VirtualHosts) -> Self {
-        let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
+        let sessions = registry.dynamic_family("sessions", SESSIONS_HELP, "host");
+        let users_online = registry.dynamic_family(
+            "users_online",
+            "Accounts with at least one session.",
+            "host",
+        );
+        for host in hosts.iter().map(|host| host.name()).chain(["other"]) {
+            drop((sessions.of(host), users_online.of(host)));
+        }
         Self {
-            sessions: registry.by_name("sessions", SESSIONS_HELP, "host", &hosts),
-            users_online: registry.by_name(
-                "users_online",
-                "Accounts with at least one session.",
-                "host",
-                &hosts,
-            ),
+sessions, users_online,
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", MAILBOX_MESSAGES_HELP),
             untaken_notifications: registry.gauge("push_waiting_notifications", "Push notifications that their services have not taken yet."),

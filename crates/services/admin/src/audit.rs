@@ -11,7 +11,9 @@ use crate::access::{AdminCaller, AdminRole};
 use crate::error::{AdminError, AdminResult};
 use crate::fields::to_text;
 use crate::operation::{AnyOperation, JsonFields, OperationSpec};
-use crate::operations::MAX_USERS_PER_BATCH;
+use crate::operations::{AuditEntry, MAX_USERS_PER_BATCH};
+use crate::services::AdminServices;
+use crate::values::Timestamp;
 
 /// The plain strings that name an object.
 const NAMING_FIELDS: [&str; 18] = [
@@ -50,6 +52,8 @@ const PLAIN_OPTIONS: [&str; 7] = [
     "roomowners",
     "maxusers",
 ];
+/// Number of entries that a node remembers.
+const MAX_ENTRIES: usize = 1000;
 const REDACTED: &str = "(redacted)";
 /// Maximum characters of one value.
 const MAX_VALUE_CHARS: usize = 256;
@@ -167,8 +171,9 @@ fn describe_stanza(xml: &str) -> Option<String> {
     Some(words.join(" "))
 }
 
-/// Logs a request that has ended.
+/// Logs a request that has ended, and remembers it for the console.
 pub(crate) fn write(
+    services: &AdminServices,
     caller: &AdminCaller,
     spec: &OperationSpec,
     subject: &str,
@@ -187,7 +192,19 @@ pub(crate) fn write(
     let (operation, token_host) = (spec.name, &caller.host);
     // Reads that a viewer may not make return users' private data, and are audited like changes.
     let is_private = spec.host_field.is_some() && !spec.roles.contains(&AdminRole::Viewer);
-    if spec.is_mutating || is_private {
+    if (spec.is_mutating || is_private) && operation != "list_audit_entries" {
+        if let Some(node) = &services.node {
+            let mut entries = node.console.audit.lock();
+            entries.truncate(MAX_ENTRIES - 1);
+            entries.push_front(AuditEntry {
+                time: Timestamp(services.now()),
+                actor: caller.to_string(),
+                operation: operation.to_owned(),
+                subject: subject.chars().take(MAX_VALUE_CHARS).collect(),
+                outcome: outcome.to_owned(),
+                token_host: token_host.clone(),
+            });
+        }
         tracing::info!(target: "rookery_admin::executor", actor = %caller, operation, subject, outcome, code, id, token_host, "administration request");
     } else {
         tracing::debug!(target: "rookery_admin::executor", actor = %caller, operation, subject, outcome, code, token_host, "administration request");

@@ -45,7 +45,7 @@ impl AdminOperations {
             Ok(()) => (operation.run)(&cx, fields).await,
             Err(error) => Err(error),
         };
-        audit::write(caller, spec, &subject, &result);
+        audit::write(services, caller, spec, &subject, &result);
         self.metrics.count(operation, result.as_ref().err());
         result
     }

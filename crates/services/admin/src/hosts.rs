@@ -1,5 +1,6 @@
 //! Hosts, as operators see them.
 
+use rookery_delivery::SenderLimit;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -67,6 +68,16 @@ pub trait HostControl: Send + Sync + fmt::Debug {
         &self,
         host: &str,
         changes: Vec<PolicyChange>,
+    ) -> AdminResult<PendingNodes>;
+
+    /// The stored limits of senders, including expired ones.
+    fn sender_limits(&self) -> Vec<SenderLimit>;
+
+    /// Stores a limit, and removes those of other senders.
+    async fn change_sender_limits(
+        &self,
+        new: Option<SenderLimit>,
+        removed: Vec<String>,
     ) -> AdminResult<PendingNodes>;
 
     /// The tokens of the file and of the store that are not revoked.

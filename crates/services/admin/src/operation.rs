@@ -51,7 +51,7 @@ pub struct OperationSpec {
     /// The request field with the JID that a token for one host is checked against. If the field is absent, it is set
     /// to the token's host. `None` if the operation concerns the whole server, which such a token may not use.
     pub host_field: Option<&'static str>,
-    /// The group and name of the generated command. `None` if the command is written by hand.
+    /// The group and name of the generated command. With an empty name, the group is the command. `None` if the command is written by hand.
     pub command: Option<[&'static str; 2]>,
     /// The line that reports success. `{field}` stands for a field of the answer or the request.
     pub message: Option<&'static str>,

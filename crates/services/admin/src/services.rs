@@ -49,6 +49,11 @@ pub trait SessionControl: Send + Sync + fmt::Debug {
 pub trait HealthReporter: Send + Sync + fmt::Debug {
     /// The reasons, as sentences; none if the node is ready.
     fn problems(&self) -> Vec<String>;
+
+    /// The services that are not set up.
+    fn unused_services(&self) -> Vec<rookery_telemetry::Service> {
+        Vec::new()
+    }
 }
 
 /// Finds the time of the last logout among an account's records, in Unix milliseconds, and its status.
@@ -229,6 +234,14 @@ impl AdminServices {
         self.hosts.contains(domain)
     }
 
+    /// Whether a domain is this host or one of its services.
+    pub(crate) fn is_of_host(&self, domain: &str, host: &str) -> bool {
+        let is_below = domain
+            .split_once('.')
+            .is_some_and(|(_, parent)| parent == host);
+        domain == host || is_below && self.all_domains.contains(domain) && !self.is_host(domain)
+    }
+
     /// Normalises the name of a served host.
     pub(crate) fn host(&self, name: &str) -> AdminResult<BareJid> {
         let host =
@@ -262,13 +275,7 @@ impl OperationContext<'_> {
         let Some(own) = &self.caller.host else {
             return Ok(());
         };
-        let is_own = |domain: &str| {
-            let is_below = domain
-                .split_once('.')
-                .is_some_and(|(_, parent)| parent == own);
-            domain == own || is_below && self.all_domains.contains(domain) && !self.is_host(domain)
-        };
-        if Jid::parse(jid).is_ok_and(|jid| is_own(jid.domain())) {
+        if Jid::parse(jid).is_ok_and(|jid| self.is_of_host(jid.domain(), own)) {
             return Ok(());
         }
         let reason = format!("you may administer only addresses at {own}");

@@ -181,6 +181,10 @@ impl Gate {
         if is_expected {
             return;
         }
+        match error {
+            Some(error) => self.metrics.monitor.failed(error),
+            None => self.metrics.monitor.succeeded(),
+        }
         let outage = error.map(|_| self.metrics.raise(Problem::Unavailable));
         let before = std::mem::replace(&mut *self.outage.lock(), outage);
         match (before, error) {

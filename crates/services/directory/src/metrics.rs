@@ -2,6 +2,7 @@
 
 use rookery_auth::directory::RevocationCause;
 use rookery_telemetry::{CounterFamily, Gauge, GaugeFamily, Histogram, MetricRegistry, label};
+use rookery_telemetry::{Fault, FaultMonitor};
 
 label! {
     /// How a request to a directory ended.
@@ -29,6 +30,7 @@ label! {
 
 #[derive(Clone, Debug)]
 pub(crate) struct DirectoryMetrics {
+    pub(crate) monitor: FaultMonitor,
     pub(crate) requests: CounterFamily<RequestResult>,
     pub(crate) duration: Histogram,
     pub(crate) queue: Gauge,
@@ -43,6 +45,7 @@ pub(crate) struct Raised(Gauge);
 impl DirectoryMetrics {
     pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
+monitor: FaultMonitor::of(registry, Fault::Directory),
             requests: registry.counters("directory_requests_total", "Requests to directories. `busy`: not sent, because it waited too long for its turn."),
             duration: registry.histogram("directory_request_duration_seconds", "Duration of requests to directories."),
             queue: registry.gauge("directory_queue", "Requests that wait for their turn at a directory."),

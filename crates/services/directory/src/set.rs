@@ -134,9 +134,11 @@ impl DirectorySet {
                 task.spawn(recheck::run(checked, context).map(drop));
                 checks.push((directory, task));
             }
-            let _missing = self
-                .has_missing_directory(&context)
-                .then(|| self.metrics.raise(Problem::Unavailable));
+            let is_missing = self.has_missing_directory(&context);
+            self.metrics
+                .monitor
+                .set(is_missing.then_some("a host names a directory that is not configured"));
+            let _missing = is_missing.then(|| self.metrics.raise(Problem::Unavailable));
             if tokio::time::timeout(FILE_POLL_INTERVAL, self.changed.notified())
                 .await
                 .is_err()

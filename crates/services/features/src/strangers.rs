@@ -172,6 +172,10 @@ impl SessionEventHandler for StrangerFilter {
 }
 
 impl StanzaFilter for StrangerFilter {
+    fn rule(&self) -> &'static str {
+        "the setting features.strangers"
+    }
+
     fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         let StanzaType::Message(MessageType::Chat | MessageType::Normal | MessageType::Headline) =
             stanza.kind

@@ -1,10 +1,13 @@
 //! MUC metrics.
 
 use rookery_telemetry::{CountHistogram, Counter, Gauge, Histogram, MetricRegistry};
+use rookery_telemetry::{Fault, FaultMonitor};
 
 /// The metrics of the MUC service.
 #[derive(Clone, Debug)]
 pub(crate) struct MucMetrics {
+    pub(crate) traffic: rookery_delivery::TrafficMeter,
+    pub(crate) writes: FaultMonitor,
     rooms: Gauge,
     occupants: Gauge,
     pub(crate) recipients: CountHistogram,
@@ -30,12 +33,21 @@ pub(crate) struct RoomMetricsGuard {
 // === impl MucMetrics ===
 
 impl MucMetrics {
+    pub(crate) fn count_failed_write(&self, error: &rookery_storage::StoreError) {
+        self.failed_writes.increment();
+        if !matches!(error, rookery_storage::StoreError::Fenced) {
+            self.writes.failed(error);
+        }
+    }
+
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         let recipients = registry.family::<CountHistogram, ()>(
             "muc_fanout_recipients",
             "Clients that each room message is sent to.",
         );
         Self {
+            traffic: rookery_delivery::TrafficMeter::of(registry),
+            writes: FaultMonitor::of(registry, Fault::RoomStore),
             rooms: registry.gauge("muc_rooms", "Rooms loaded in memory."),
             occupants: registry.gauge("muc_occupants", "Occupants of all loaded rooms."),
             recipients: recipients.get(()).clone(),

@@ -201,6 +201,17 @@ impl WebhookState {
             .err()
             .map_or(RequestResult::Ok, RequestError::label);
         self.metrics.requests.of(kind, label).increment();
+        let monitor = match kind {
+            RequestKind::Events => Some(&self.metrics.event_monitor),
+            RequestKind::Check => Some(&self.metrics.check_monitor),
+            // A tenant's receiver is not the provider's to repair.
+            RequestKind::HostEvents => None,
+        };
+        match (monitor, &result) {
+            (Some(monitor), Ok(_)) => monitor.succeeded(),
+            (Some(monitor), Err(error)) => monitor.failed(error),
+            (None, _) => {}
+        }
         result.inspect_err(
             |error| tracing::warn!(kind = kind.value(), host, %error, "webhook request failed"),
         )

@@ -3,6 +3,7 @@
 use rookery_telemetry::{
     CounterFamily, CounterFamily2, Gauge, HistogramFamily, MetricRegistry, label,
 };
+use rookery_telemetry::{Fault, FaultMonitor};
 
 use crate::payload::EventType;
 
@@ -61,6 +62,8 @@ label! {
 }
 
 pub(crate) struct WebhookMetrics {
+    pub(crate) check_monitor: FaultMonitor,
+    pub(crate) event_monitor: FaultMonitor,
     pub(crate) events: CounterFamily<EventType>,
     pub(crate) dropped: CounterFamily<DropReason>,
     pub(crate) dropped_for_hosts: CounterFamily<DropReason>,
@@ -75,6 +78,8 @@ pub(crate) struct WebhookMetrics {
 impl WebhookMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
+check_monitor: FaultMonitor::of(registry, Fault::WebhookChecks),
+event_monitor: FaultMonitor::of(registry, Fault::WebhookEvents),
             events: registry.counters("webhook_events_total", "Events that passed the webhook filters, by type."),
             dropped: registry.counters("webhook_events_dropped_total", "Events that the webhook service will never get, by reason."),
             dropped_for_hosts: registry.counters("webhook_host_events_dropped_total", "Events that a host's own webhook will never get, by reason."),

@@ -243,7 +243,8 @@ impl UploadManager {
             .await
             .map_err(|error| {
                 tracing::error!(%error, "upload refused: cannot read the account's upload usage from storage to check its quota");
-                UploadSlotError::Unavailable
+ self.metrics.count_failure(error);
+ UploadSlotError::Unavailable
             })?;
         let config = self.config.get();
         let (max_bytes, max_daily_bytes) = match self.component_quotas.get(&place.owner) {
@@ -278,11 +279,14 @@ impl UploadManager {
         let outcome = match &received {
             Ok(()) => {
                 self.metrics.received.add(claims.size);
+                self.metrics.writes.succeeded();
                 UploadOutcome::Stored
             }
-            Err(FileTransferError::Quota) => return received, // `check_quota` has already counted this outcome.
+            // `check_quota` has already counted these outcomes.
+            Err(FileTransferError::Quota | FileTransferError::Unavailable) => return received,
             Err(FileTransferError::Store(error)) => {
                 tracing::error!(%error, "upload failed: cannot write the file to the upload directory or bucket");
+                self.metrics.writes.failed(error);
                 UploadOutcome::Failed
             }
             Err(_) => UploadOutcome::Refused,
@@ -359,7 +363,12 @@ impl UploadManager {
         let Some(place) = place.filter(|place| place.expires > self.now()) else {
             return Ok(None);
         };
-        self.file_store.get(&place, part).await
+        let found = self.file_store.get(&place, part).await;
+        match &found {
+            Err(FileTransferError::Store(error)) => self.metrics.reads.failed(error),
+            _ => self.metrics.reads.succeeded(),
+        }
+        found
     }
 
     /// Removes the files of accounts that were deleted while the directory or bucket was failing.

@@ -120,7 +120,7 @@ impl UploadManager {
             error,
             "upload refused: cannot measure the host's files to check its quota"
         );
-        self.metrics.uploads.of(UploadOutcome::Failed).increment();
+        self.metrics.count_failure(error);
         UploadSlotError::Unavailable
     }
 

@@ -1,6 +1,7 @@
 //! Metrics of file uploads.
 
 use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
+use rookery_telemetry::{Fault, FaultMonitor};
 
 label! {
     /// Outcome of a slot request or an upload.
@@ -22,6 +23,8 @@ label! {
 /// The metrics of the upload service.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadMetrics {
+    pub(crate) reads: FaultMonitor,
+    pub(crate) writes: FaultMonitor,
     pub(crate) uploads: CounterFamily<UploadOutcome>,
     pub(crate) received: Counter,
     pub(crate) expired: Counter,
@@ -31,8 +34,16 @@ pub(crate) struct UploadMetrics {
 // === impl UploadMetrics ===
 
 impl UploadMetrics {
+    /// Counts an upload that the directory or bucket has failed.
+    pub(crate) fn count_failure(&self, error: impl std::fmt::Display) {
+        self.uploads.of(UploadOutcome::Failed).increment();
+        self.writes.failed(error);
+    }
+
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
+            reads: FaultMonitor::of(registry, Fault::FileReads),
+            writes: FaultMonitor::of(registry, Fault::FileWrites),
             uploads: registry.counters(
                 "uploads_total",
                 "File uploads, by outcome. `quota`: over the account's total or daily quota. \

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 use super::{CheckTlsOptions, LoginCheckCredentials};
 use crate::error::BenchError;
+use crate::harness::BenchHarness;
+use crate::session::BenchSession;
 
 /// Details of a successful login.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +33,15 @@ pub async fn login(
     servers: &[SocketAddr],
 ) -> Result<LoginCheckResult, BenchError> {
     let harness = account.harness(security)?;
+    let (session, result) = at_first(&harness, servers).await?;
+    session.close(harness.options()).await?;
+    Ok(result)
+}
+
+pub(super) async fn at_first(
+    harness: &BenchHarness,
+    servers: &[SocketAddr],
+) -> Result<(BenchSession, LoginCheckResult), BenchError> {
     let mut failure = BenchError::Options("there is no address to connect to");
     for &server in servers {
         let begun = Instant::now();
@@ -42,8 +53,8 @@ pub async fn login(
                     mechanism: session.mechanism,
                     duration: begun.elapsed(),
                 };
-                session.close(harness.options()).await?;
-                return Ok(logged_in);
+
+                return Ok((session, logged_in));
             }
             // Try the next address.
             Err(error @ BenchError::Connection(_)) => failure = error,

@@ -3,6 +3,7 @@
 
 mod login;
 mod nodes;
+mod probe;
 mod script;
 
 use crate::error::BenchError;
@@ -11,6 +12,7 @@ use crate::options::{BenchOptions, BenchSaslMechanism, BenchTransportMode};
 
 pub use login::{LoginCheckResult, login};
 pub use nodes::{CrossNodeDeliveryResult, exchange};
+pub use probe::{ProbeClient, ProbeSlot};
 pub use script::run_script;
 
 /// The credentials of an existing account that a check logs in with.

@@ -2,6 +2,8 @@
 
 mod addresses;
 mod metrics;
+mod probe;
+mod probe_metrics;
 mod ready;
 
 use std::net::SocketAddr;
@@ -48,6 +50,11 @@ pub(crate) enum CheckCommand {
         #[command(flatten)]
         client: CheckClientArgs,
     },
+    /// Use the server as a client would, with the first two accounts in the list: once, or as a probe for Prometheus
+    ///
+    /// A round verifies the certificate, logs in, exchanges a message, posts in a new room, and uploads and fetches a
+    /// file. Nothing is archived, the room is destroyed, and the file expires after five minutes.
+    Probe(probe::ProbeArgs),
     /// Check that the server with this configuration is ready for clients; for container health checks
     Ready,
     /// Check the metrics of nodes
@@ -95,6 +102,7 @@ pub(crate) fn execute(
                 async |nodes: &[SocketAddr]| check_nodes(nodes, &accounts, within, &client).await;
             runtime()?.block_on(Box::pin(with_nodes(&nodes, check)))
         }
+        CheckCommand::Probe(arguments) => runtime()?.block_on(Box::pin(probe::run(arguments))),
         CheckCommand::Ready => {
             let config = load()?;
             runtime()?.block_on(ready::check(&config))
@@ -119,10 +127,7 @@ pub(crate) fn execute(
 
 async fn check_login(server: Option<String>, client: &CheckClientArgs) -> Result<String, CliError> {
     let [account] = client.accounts()?;
-    let server = server.unwrap_or_else(|| {
-        let port = if client.direct_tls { 5223 } else { 5222 };
-        format!("{}:{port}", account.domain)
-    });
+    let server = client.server(server, &account);
     let addresses = look_up(&server).await?;
     let done = login(&account, &client.security(), &addresses).await;
     let done = done.map_err(|error| failed(&server, error))?;
@@ -218,6 +223,12 @@ impl CheckClientArgs {
                 "{file}: name as many accounts as are needed: {COUNT}"
             ))
         })
+    }
+
+    /// The named address, or else the usual one of the account's domain.
+    fn server(&self, named: Option<String>, account: &LoginCheckCredentials) -> String {
+        let port = if self.direct_tls { 5223 } else { 5222 };
+        named.unwrap_or_else(|| format!("{}:{port}", account.domain))
     }
 
     fn security(&self) -> CheckTlsOptions {

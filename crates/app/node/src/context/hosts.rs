@@ -63,7 +63,10 @@ impl NodeContext {
         let (directory, clock) = (self.directory.clone(), self.clock.clone());
         let (components, searchable) = (self.components.clone(), stores.searchable.clone());
         let (rooms, pubsub) = (self.built_in.rooms.clone(), self.built_in.pubsub.clone());
-        let webhooks = self.webhooks.clone();
+        let (webhooks, traffic) = (
+            self.webhooks.clone(),
+            rookery_delivery::TrafficMeter::of(&self.registry),
+        );
         let gauge = self
             .registry
             .gauge("hosts", "Served hosts. Equal on all nodes of a cluster.");
@@ -79,6 +82,11 @@ impl NodeContext {
             count(hosts.len());
             rooms.set_room_quotas(served.room_quotas());
             webhooks.set_host_webhooks(served.webhooks());
+            let limits = change
+                .limits
+                .iter()
+                .filter(|it| !it.has_expired(clock.unix_millis()));
+            traffic.limits().set(limits.cloned());
             let tokens = change.tokens.iter().map(|it| it.config.clone()).collect();
             match usable_tokens(&served, tokens) {
                 Ok(tokens) => administration.set_tokens(tokens),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rookery_admin::ServiceAdministration;
 use rookery_component::ComponentRegistry;
-use rookery_delivery::{DomainService, DomainServices, SessionRegistry};
+use rookery_delivery::{DeliveryMetrics, DomainService, DomainServices, SessionRegistry};
 use rookery_extension::InstalledFeatures;
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
@@ -113,7 +113,10 @@ impl NodeContext {
         scopes.node.spawn("slow waits", reporter)?;
         let webhooks = crate::webhooks::start_reloading(&settings, &control, &registry)?;
         start_tracing(&config, &registry, &control, &scopes.node)?;
-        let hosts = ServedHosts::new(&config);
+        let (hosts, traces) = (
+            ServedHosts::new(&config),
+            DeliveryMetrics::of(&registry).traces,
+        );
         let built_in = BuiltInServices::prepare(&config, &hosts, &clock, &control, &registry);
         let servers = FederationService::prepare(&config.federation, &registry, &clock);
         let components = components::load(&config, &hosts.table.get(), &registry)?;
@@ -136,7 +139,7 @@ impl NodeContext {
             hosts,
             components,
             built_in,
-            sessions: SessionRegistry::new(webhooks.hooks()),
+            sessions: SessionRegistry::with_traces(webhooks.hooks(), traces),
             webhooks,
             ad_hoc_administration: ServiceAdministration::default(),
             federation: servers,

@@ -1,5 +1,6 @@
 //! Validates and stores changes to hosts, and has all nodes apply them.
 
+use rookery_delivery::SenderLimit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -210,6 +211,20 @@ impl HostControl for HostAdmin {
             )?);
         }
         self.commit(host, HostChange::Provider(writes)).await
+    }
+
+    fn sender_limits(&self) -> Vec<SenderLimit> {
+        self.registry.sender_limits()
+    }
+
+    async fn change_sender_limits(
+        &self,
+        new: Option<SenderLimit>,
+        removed: Vec<String>,
+    ) -> AdminResult<PendingNodes> {
+        let removals = removed.iter().map(|it| ProviderWrite::remove_limit(it));
+        let writes = removals.chain(new.map(ProviderWrite::add_limit)).collect();
+        self.commit(ADDRESS, HostChange::Provider(writes)).await
     }
 
     fn tokens(&self) -> Vec<TokenEntry> {

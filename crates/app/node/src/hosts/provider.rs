@@ -1,7 +1,8 @@
-//! Encodes the provider's records in the catalog: the policies of hosts, and the tokens.
+//! Encodes the provider's records in the catalog: the policies of hosts, the tokens, and the limits of senders.
 //!
 //! They are named like the options of hosts that do not exist, so release 0.1.0 copies them and ignores them.
 
+use rookery_delivery::SenderLimit;
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
@@ -20,6 +21,8 @@ pub(super) const PREFIX: char = '@';
 const POLICY: &str = "@policy";
 /// Named `@token/HOST/HASH`. The host is empty for a token of the whole server.
 const TOKEN: &str = "@token";
+/// Named `@limit/DOMAIN/SENDER`, so that the limit of an account ends with its host.
+const LIMIT: &str = "@limit";
 /// Named `@revoked//HASH`, for a token of the file.
 const REVOKED: &str = "@revoked";
 
@@ -38,6 +41,7 @@ pub(super) struct ProviderWrite {
 #[derive(Default)]
 pub(super) struct ProviderSettings {
     pub(super) policies: BTreeMap<String, HostPolicy>,
+    pub(super) limits: Vec<SenderLimit>,
     tokens: Vec<TokenEntry>,
     revoked_hashes: BTreeSet<String>,
     /// Encrypts the webhook keys again, after a change of `store.key_file`.
@@ -78,6 +82,19 @@ struct TokenProto {
     created_by: String,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct LimitProto {
+    #[prost(uint32, tag = "1")]
+    stanzas_per_second: u32,
+    #[prost(uint64, optional, tag = "2")]
+    until: Option<u64>,
+    #[prost(string, tag = "3")]
+    by: String,
+    #[prost(bool, tag = "4")]
+    is_from_provider: bool,
+}
+
+rookery_storage::protobuf_record!(LimitProto, "sender limit");
 rookery_storage::protobuf_record!(QuotaProto, "host quota");
 rookery_storage::protobuf_record!(WebhookProto, "host webhook");
 rookery_storage::protobuf_record!(TokenProto, "token");
@@ -93,6 +110,7 @@ impl ProviderSettings {
             let result = match group {
                 POLICY => settings.decode_policy(host, last, value, keys),
                 TOKEN => decode_token(host, last, value).map(|it| settings.tokens.push(it)),
+                LIMIT => decode_limit(last, value).map(|it| settings.limits.push(it)),
                 REVOKED => {
                     settings.revoked_hashes.insert(last.to_owned());
                     Ok(())
@@ -100,7 +118,7 @@ impl ProviderSettings {
                 _ => Ok(()),
             };
             if let Err(error) = result {
-                tracing::error!(host, %error, "a stored token, quota or webhook cannot be read: set it again");
+                tracing::error!(host, %error, "a stored token, quota, limit or webhook cannot be read: set it again");
             }
         }
         settings
@@ -189,6 +207,34 @@ impl ProviderWrite {
         Ok(Self { name, value })
     }
 
+    pub(super) fn add_limit(limit: SenderLimit) -> Self {
+        let SenderLimit {
+            sender,
+            stanzas_per_second,
+            until,
+            by,
+            is_from_provider,
+        } = limit;
+        let proto = LimitProto {
+            stanzas_per_second,
+            until,
+            by,
+            is_from_provider,
+        };
+        Self {
+            value: Some(proto.to_record()),
+            ..Self::remove_limit(&sender)
+        }
+    }
+
+    pub(super) fn remove_limit(sender: &str) -> Self {
+        let domain = sender.rsplit('@').next().unwrap_or_default();
+        Self {
+            name: format!("{LIMIT}/{domain}/{sender}"),
+            value: None,
+        }
+    }
+
     pub(super) fn add_token(TokenEntry { config, creation }: TokenEntry) -> Self {
         let name = token_name(&config);
         let (created, created_by) = creation.map(|it| (it.at, it.by)).unwrap_or_default();
@@ -253,6 +299,22 @@ fn split(name: &str) -> Option<[&str; 3]> {
 fn token_name(config: &AdminTokenConfig) -> String {
     let host = config.host.as_deref().unwrap_or_default();
     format!("{TOKEN}/{host}/{}", config.sha256)
+}
+
+fn decode_limit(sender: &str, value: &[u8]) -> Result<SenderLimit, StoreError> {
+    let LimitProto {
+        stanzas_per_second,
+        until,
+        by,
+        is_from_provider,
+    } = LimitProto::from_record(value)?;
+    Ok(SenderLimit {
+        sender: sender.to_owned(),
+        stanzas_per_second,
+        until,
+        by,
+        is_from_provider,
+    })
 }
 
 fn decode_token(host: &str, hash: &str, value: &[u8]) -> Result<TokenEntry, StoreError> {

@@ -1,5 +1,6 @@
 //! Merges the stored hosts with those of the configuration file, and applies each change to the running node.
 
+use rookery_delivery::SenderLimit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -51,6 +52,7 @@ pub(crate) struct HostsChanged<'a> {
     pub(crate) is_any_closed: bool,
     /// The tokens that are not revoked.
     pub(crate) tokens: Vec<TokenEntry>,
+    pub(crate) limits: &'a [SenderLimit],
 }
 
 #[derive(Default)]
@@ -211,6 +213,10 @@ impl HostRegistry {
         sources.provider.tokens(&sources.file.admin.token)
     }
 
+    pub(super) fn sender_limits(&self) -> Vec<SenderLimit> {
+        self.sources.lock().provider.limits.clone()
+    }
+
     /// Finds a host, with the values that it inherits filled in. The file takes precedence over the store.
     pub(super) fn definition(&self, name: &str) -> Option<HostDefinition> {
         let sources = self.sources.lock();
@@ -305,6 +311,7 @@ impl HostRegistry {
             is_any_removed,
             is_any_closed: !self.served.closed.snapshot().is_subset(&closed),
             tokens: sources.provider.tokens(&file.admin.token),
+            limits: &sources.provider.limits,
         });
     }
 }

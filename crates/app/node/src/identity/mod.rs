@@ -96,6 +96,11 @@ impl StoreWatch {
         }
     }
 
+    /// The Unix time of the last backup, in seconds; 0 if there is none.
+    pub(crate) fn last_backup(&self) -> i64 {
+        self.metrics.last_backup.get()
+    }
+
     /// Returns when the node must stop.
     pub(crate) async fn until_changed(&self) -> StoreChange {
         let mut end = self.end.subscribe();

@@ -105,6 +105,12 @@ impl ServerNode {
         let opening = Box::pin(async {
             base.store_watch.attach(node.clone()).await?;
             base.store_watch.start(&base.context.scopes.node)?;
+            base.context.watch_services(
+                &base.stores,
+                &base.store_watch,
+                &base.certificates,
+                node.clone(),
+            )?;
             base.stopwatch.lap(StartupPhase::Cluster);
             Box::pin(Self::open(base, cluster, events)).await
         });

@@ -2,6 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::StanzaAndByteCount;
+use rookery_delivery::{Sender, Usage};
 use rookery_session::{ClientInputBatch, IndexedNonzaOrRejectedStanza, NonzaOrRejectedStanza};
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError};
 use rookery_stream::{StreamEffect, StreamEndReason, StreamInput};
@@ -122,10 +123,15 @@ impl C2sConnection {
         let Some(attached) = &self.attached else {
             return;
         };
+        let usage = Usage::of(&stanzas);
         let load = StanzaAndByteCount {
             stanzas: stanzas.len() + asides.len(),
-            bytes: stanzas.iter().map(Stanza::size).sum(),
+            bytes: usize::try_from(usage.bytes).unwrap_or(usize::MAX),
         };
+        if let Some(account) = self.negotiation.account().filter(|_| usage.stanzas > 0) {
+            let sender = Sender::Client(account.clone(), Some(self.info.peer.ip()));
+            self.context.traffic().record(sender, usage);
+        }
         let permit = attached.credit.take(load, self.last_read.into_std());
         let span = self.begin_route_span(stanzas.len());
         let from_client = ClientInputBatch {

@@ -73,7 +73,17 @@ impl C2sConnection {
     pub(super) fn count_handshake(&self, result: TlsHandshakeResult) {
         let handshakes = &self.context.metrics.handshakes;
         handshakes.of(self.info.listener, result).increment();
-        if result == TlsHandshakeResult::ClientAlert {
+        let monitor = &self.context.metrics.certificate;
+        if result == TlsHandshakeResult::Ok {
+            monitor.succeeded();
+        } else if matches!(
+            result,
+            TlsHandshakeResult::Certificate | TlsHandshakeResult::ClientAlert
+        ) {
+            monitor.failed_for(
+                rookery_delivery::client_network(self.info.peer.ip()),
+                "they do not trust its CA, or want another name",
+            );
             tracing::info!(
                 peer = %self.info.peer,
                 "a client aborted the TLS handshake; usually it does not trust the certificate's CA, or wants another name"
@@ -254,12 +264,24 @@ impl C2sConnection {
         self.context.authenticator.begin(host, tls, origin)
     }
 
+    fn count_host_login(&self, reply: &LoginReply) {
+        let is_success = matches!(reply, LoginReply::Success(_));
+        if let Some(host) = self.negotiation.host()
+            && (is_success || matches!(reply, LoginReply::Failure { .. }))
+        {
+            self.context
+                .traffic()
+                .record_login(host, self.info.peer.ip(), is_success);
+        }
+    }
+
     fn on_login_reply(
         &mut self,
         login: SaslLogin,
         reply: LoginReply,
         ctx: &mut ConnectionActorContext,
     ) {
+        self.count_host_login(&reply);
         let reply = match reply {
             LoginReply::Challenge(challenge) => {
                 self.login = Some(login);

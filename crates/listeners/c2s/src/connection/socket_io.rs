@@ -1,5 +1,8 @@
 //! Reads from and writes to a client's socket, as far as the limits and the client allow.
 
+use rookery_delivery::SenderRates;
+use rookery_stanza::{StreamCondition, StreamError};
+use rookery_stream::{StreamEffect, StreamInput};
 use std::task::{Context as TaskContext, Poll, ready};
 
 use actix::ActorContext;
@@ -158,6 +161,10 @@ impl C2sConnection {
             return false;
         }
         if self.throttle.paused_until().is_some() {
+            // Its acknowledgements wait too.
+            if let Some(attached) = &self.attached {
+                attached.budget.set_reading_paused(true);
+            }
             return false;
         }
         let has_credit = |attached: &AttachedSession| {
@@ -193,7 +200,19 @@ impl C2sConnection {
         self.last_read = began;
         let mut effects = Vec::new();
         let turn = self.attached.as_ref().and_then(|it| it.credit.turn_size());
-        let (turn, now) = (turn.unwrap_or(usize::MAX), began.into_std());
+        let (mut turn, now) = (turn.unwrap_or(usize::MAX), began.into_std());
+        let limits = self.sender_limits();
+        if let Some(limits) = &limits {
+            if limits.is_blocked() && self.phase == ConnectionPhase::Open {
+                self.mark_closing(ConnectionCloseReason::Policy);
+                let error = StreamError::new(StreamCondition::PolicyViolation);
+                return self.handle_input(
+                    StreamInput::Shutdown(error.with_text("your address is blocked")),
+                    ctx,
+                );
+            }
+            turn = turn.min(limits.turn_size());
+        }
         self.negotiation
             .receive_up_to(turn, plaintext, now, &mut effects);
         let rates = ReadRateLimits::of(&self.context.limits.get());
@@ -207,6 +226,15 @@ impl C2sConnection {
                 tracing::warn!(account, peer = %self.info.peer, ?limit, "client exceeds its rate limit; throttling reads");
             }
         }
+        let stanzas = || {
+            effects
+                .iter()
+                .filter(|it| matches!(it, StreamEffect::Stanza(_) | StreamEffect::StanzaFault(_)))
+                .count()
+        };
+        if let Some(pause) = limits.and_then(|it| it.spend(stanzas(), now)) {
+            self.throttle.pause_until(began + pause);
+        }
         self.execute_effects(effects, ctx);
         if self.attached.is_some() {
             self.context
@@ -214,6 +242,19 @@ impl C2sConnection {
                 .processing_seconds
                 .observe(began.elapsed());
         }
+    }
+
+    /// The limits that an operator has set for the client's account, host or address.
+    fn sender_limits(&self) -> Option<SenderRates> {
+        let limits = Some(self.context.traffic().limits()).filter(|it| !it.is_empty())?;
+        let names = self
+            .negotiation
+            .account()
+            .map(|it| [it.as_str(), it.domain()]);
+        limits.of(
+            names.as_ref().map_or(&[], |it| it),
+            Some(self.info.peer.ip()),
+        )
     }
 
     /// Starts disconnecting after the transport has closed or failed. Remaining output is still flushed.

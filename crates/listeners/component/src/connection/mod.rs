@@ -233,6 +233,7 @@ impl ComponentConnection {
             stanzas: stanzas.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };
+        metrics.shared.traffic.record_remote(&stanzas);
         let span = metrics.shared.tracer.begin("xmpp.route");
         let permit = self.credit.take(load, now.into_std()).traced(span);
         self.gate.submit(stanzas, permit, &self.listener);

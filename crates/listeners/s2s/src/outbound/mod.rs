@@ -311,6 +311,13 @@ impl StreamSendHalf {
         for ServiceStanza { stanza, .. } in stanzas {
             let sent = metrics.stanzas.of(S2sDirection::Out, stanza.kind.into());
             sent.increment();
+            if let (true, Some(to), Some(from)) = (stanza.is_error(), &stanza.to, &stanza.from) {
+                let sender = rookery_delivery::Sender::Domain(to.clone(), from.clone());
+                metrics
+                    .shared
+                    .traffic
+                    .record(sender, rookery_delivery::Usage::errors(1));
+            }
             self.context.inlet.written(stanza.kind);
         }
     }

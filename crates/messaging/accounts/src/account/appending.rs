@@ -458,7 +458,8 @@ impl Account {
                     let window = cx.env.config.get().window();
                     self.offline().deliver(&gets_it, (&own, row), window, step)
                 };
-                step.next_effects().settled(stanza.kind, outcome);
+                step.next_effects()
+                    .settled_as_logged(&stanza, outcome, purpose.is_owed(), cx);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
                     // The sessions chosen as recipients ended while the message was being stored,
                     // so it is now an offline message. Add the session that will get it to the

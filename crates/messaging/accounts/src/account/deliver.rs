@@ -44,7 +44,7 @@ impl Account {
             step.next_effects(),
         );
         let Some((last, others)) = to.split_last() else {
-            return self.bounce_or_drop(stanza, step.next_effects());
+            return self.bounce_or_drop(stanza, cx, step.next_effects());
         };
         // A groupchat message causes no push notification here. It is addressed to a single
         // session, which requests the notification itself if it loses its connection.
@@ -83,7 +83,12 @@ impl Account {
     ///
     /// The message bounces (RFC 6121 §8.5.2.2.1) if only a processing hint (XEP-0334 §4) kept it
     /// from being stored, and its sender may see the account's presence. Otherwise it is dropped.
-    fn bounce_or_drop(&self, stanza: Stanza, out: &mut AccountEffects) {
+    fn bounce_or_drop(
+        &self,
+        stanza: Stanza,
+        cx: &AccountInputContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         let is_missed = matches!(
             stanza.kind,
             StanzaType::Message(MessageType::Chat | MessageType::Normal)
@@ -92,7 +97,11 @@ impl Account {
         if is_missed && may_know {
             return out.bounce(stanza, Condition::ServiceUnavailable);
         }
-        out.ignore(&stanza);
+        out.drop_because(
+            &stanza,
+            "no session is available, and such a message is not stored",
+            cx,
+        );
     }
 
     /// Adds a `<stanza-id/>` (XEP-0359 §3) with the message's id in the message log.

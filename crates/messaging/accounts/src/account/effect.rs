@@ -96,6 +96,8 @@ pub enum AccountEffect {
     Online(bool),
     /// Report an event to the hooks.
     Report(Box<HookEvent>),
+    /// Record a message's fate and its reason in the traces.
+    Trace(Box<(Stanza, rookery_delivery::MessageFate, String)>),
 }
 
 /// An ordered list of the actions, such as deliveries, that an account's state machine has requested.
@@ -445,6 +447,7 @@ impl fmt::Debug for AccountEffect {
             Self::Close(session, why) => write!(f, "Close({session:?}, {why:?})"),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Report(event) => write!(f, "Report({event:?})"),
+            Self::Trace(fate) => write!(f, "Trace({fate:?})"),
             Self::Reload => f.write_str("Reload"),
             Self::NotificationsAbandoned(count) => write!(f, "NotificationsAbandoned({count})"),
             Self::StartRoomsTimer => f.write_str("StartRoomsTimer"),

@@ -86,7 +86,7 @@ impl Account {
                 .bounce(stanza, Condition::ServiceUnavailable);
         }
         if self.exists() {
-            match cx.env.features.inbound(&mut stanza, self.view(cx)) {
+            match self.filter_inbound(&mut stanza, cx, step.next_effects()) {
                 FilterVerdict::Pass => {}
                 FilterVerdict::Ignore => return step.next_effects().ignore(&stanza),
                 FilterVerdict::Refuse(error) => return step.next_effects().bounce(stanza, error),
@@ -94,7 +94,11 @@ impl Account {
         }
         if mucsub::unwrap(&stanza).is_some_and(|(_, inner)| !self.still_passes_filters(&inner, cx))
         {
-            return step.next_effects().ignore(&stanza);
+            return step.next_effects().drop_because(
+                &stanza,
+                "a filter stops the wrapped message",
+                cx,
+            );
         }
         if let Some(resource) = stanza.from.as_ref().filter(|_| is_departure(&stanza)) {
             return self.with_contacts(cx, step, |it, step| {

@@ -69,7 +69,11 @@ impl Account {
                 step.next_effects()
                     .bounce(stanza, Condition::ServiceUnavailable);
             }
-            MessageRecipients::Ignored => step.next_effects().ignore(&stanza),
+            MessageRecipients::Ignored => step.next_effects().drop_because(
+                &stanza,
+                "the addressed resource has no session",
+                cx,
+            ),
         }
     }
 

@@ -34,6 +34,7 @@ mod detached;
 mod durable;
 mod effect;
 mod events;
+mod fates;
 mod feature_actions;
 mod handover;
 mod home;
@@ -127,6 +128,8 @@ pub struct SharedAccountContext {
     pub services: rookery_delivery::DomainServices,
     /// The receiver of message events.
     pub hooks: rookery_delivery::Hooks,
+    /// The accounts that an administrator traces.
+    pub traces: rookery_delivery::StanzaTraces,
     /// Signs the ids of the requests that components send for accounts.
     pub privileged_iq_key: PrivilegedIqKey,
 }

@@ -1,5 +1,6 @@
 //! Sends the push notifications (XEP-0357) that are due, and reports their messages to the hooks.
 
+use rookery_delivery::MessageFate;
 use std::collections::BTreeMap;
 
 use rookery_delivery::{HookEvent, ReportedMessage};
@@ -167,6 +168,10 @@ impl Account {
         });
         self.push.sent(device, notices, request, cx.now);
         let has_acted = !orders.is_empty();
+        for notice in messages().filter(|_| has_acted) {
+            step.next_effects()
+                .trace(&notice.stanza, MessageFate::Pushed, "", cx);
+        }
         self.run_orders(orders, None, cx, step);
         has_acted
     }
@@ -251,6 +256,10 @@ impl Account {
         };
         if is_notification_id(id) {
             self.push.answered(id, error.is_none(), cx.now);
+            let (fate, reason) = error.as_ref().map_or((MessageFate::PushTaken, ""), |it| {
+                (MessageFate::PushRefused, it.condition.as_str())
+            });
+            step.next_effects().trace(stanza, fate, reason, cx);
         }
         let answer = error.as_ref().map_or(Ok(()), Err);
         let orders = cx.env.features.on_iq_reply(from, id, answer, self.view(cx));

@@ -1,5 +1,6 @@
 //! Handles stanzas from the account's own clients and privileged components (RFC 6120 §10.3 to §10.5; RFC 6121 §4.6.3).
 
+use rookery_delivery::MessageFate;
 use std::sync::Arc;
 
 use rookery_delivery::{ExceededLimit, SessionId, SessionKey};
@@ -52,10 +53,18 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let verdict = match self.federation_error(&stanza, cx) {
-            Some(error) => FilterVerdict::Refuse(error),
-            None => cx.env.features.outbound(&mut stanza, self.view(cx)),
+        let (verdict, rule) = match self.federation_error(&stanza, cx) {
+            Some(error) => (FilterVerdict::Refuse(error), "the federation settings"),
+            None => cx.env.features.filter_outbound(&mut stanza, self.view(cx)),
         };
+        if !matches!(verdict, FilterVerdict::Pass) {
+            step.next_effects().trace(
+                &stanza,
+                MessageFate::Filtered,
+                format_args!("{rule} of the sender"),
+                cx,
+            );
+        }
         match verdict {
             FilterVerdict::Pass => self.dispatch(sender, stanza, cx, step),
             FilterVerdict::Ignore => step.next_effects().ignore(&stanza),

@@ -1,5 +1,6 @@
 //! Handles the updates that a room sends to its followers (`docs/architecture/followers.md`).
 
+use rookery_delivery::MessageFate;
 use rookery_delivery::{HookEvent, ReportedMessage, SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_extension::{AccountData as _, FeatureStateUpdate, RoomServices};
 use rookery_stanza::payload::mucsub::{self, EventNode};
@@ -154,6 +155,17 @@ impl Account {
                     row: Some(row),
                     ingress: None,
                 }));
+            }
+            if cx.env.traces.is_active()
+                && !self.sessions.iter().any(AccountSession::takes_messages)
+            {
+                let own = stanza.clone().with_to(self.jid.to_jid());
+                step.next_effects().trace(
+                    &own,
+                    MessageFate::Stored,
+                    "it waits in the room's log",
+                    cx,
+                );
             }
             // An occupant's session reports the message itself.
             self.add_notice(notice.map(|it| it.except(&update.header.joined)), cx);

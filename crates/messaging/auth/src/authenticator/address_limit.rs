@@ -13,6 +13,11 @@ use crate::mechanism::SaslMechanism;
 use crate::metrics::LoginResult;
 
 impl Authenticator {
+    /// Whether several accounts have logged in from this address, as from behind a gateway.
+    pub fn is_shared_address(&self, address: IpAddr) -> bool {
+        self.inner.shared_addresses.contains(address)
+    }
+
     /// Refuses the login if its IP address has had too many failed logins.
     pub(super) fn check_address_not_blocked(
         &self,
@@ -22,6 +27,10 @@ impl Authenticator {
         let now = self.inner.clock.now();
         if !self.failures().is_blocked(login.origin().address, now) {
             return Ok(());
+        }
+        let address = login.origin().address;
+        if self.is_shared_address(address) {
+            self.inner.metrics.blocked.failed(address.to_canonical());
         }
         Err(LoginFailure {
             failure: SaslFailure {

@@ -4,6 +4,7 @@ mod address_limit;
 mod failure;
 mod keys;
 mod old_names;
+mod shared_addresses;
 mod status;
 
 use std::collections::HashMap;
@@ -58,6 +59,7 @@ pub(crate) struct AuthenticatorState {
     pub(crate) iterations: u32,
     failures: Mutex<IpRateLimiter>,
     failed_logins: FailedLogins,
+    shared_addresses: shared_addresses::SharedAddresses,
     scope: TaskScope,
     settings: ReloadableSettings<AuthConfig>,
     metrics: AuthMetrics,
@@ -142,6 +144,7 @@ impl Authenticator {
             iterations: config.iterations,
             failures: Mutex::new(failures),
             failed_logins: FailedLogins::default(),
+            shared_addresses: shared_addresses::SharedAddresses::default(),
             scope: services.scope,
             settings,
             metrics,
@@ -350,7 +353,7 @@ impl Authenticator {
             }
             Ok(SaslStepOutcome::Success(success)) => {
                 let Err(refusal) = refuse_if_banned(&login) else {
-                    self.record_success(&login);
+                    self.record_success(&login, &success.account);
                     login.set_exchange(None);
                     return (login, LoginReply::Success(success));
                 };

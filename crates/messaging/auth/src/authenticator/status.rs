@@ -62,8 +62,15 @@ impl Authenticator {
         Ok((AccountStatus::from_records(&records, now)?, keys))
     }
 
-    /// Stores the time of a successful login in the background.
-    pub(super) fn record_success(&self, login: &SaslLogin) {
+    /// Reports a successful login to the health, and stores its time in the background.
+    pub(super) fn record_success(&self, login: &SaslLogin, account: &BareJid) {
+        let metrics = &self.inner.metrics;
+        for monitor in [&metrics.store, &metrics.errors, &metrics.blocked] {
+            monitor.succeeded();
+        }
+        self.inner
+            .shared_addresses
+            .record_login(login.origin().address, account);
         let (claimed, now) = (login.claimed(), self.inner.clock.unix_millis());
         let Some(account) = claimed
             .account
@@ -91,12 +98,19 @@ impl Authenticator {
             self.remember_failure(login.origin().address);
         }
         let host = || BareJid::from_prepared(login.host());
+        let account = login.claimed().account.clone().unwrap_or_else(host);
+        let cause = refusal.cause.unwrap_or_else(|| cause(login, refusal));
+        match refusal.result {
+            LoginResult::StoreError => self.inner.metrics.store.failed(cause),
+            LoginResult::Internal => self.inner.metrics.errors.failed_for(&account, cause),
+            _ => {}
+        }
         self.inner.failed_logins.record(FailedLogin {
             at: self.inner.clock.unix_millis(),
-            account: login.claimed().account.clone().unwrap_or_else(host),
+            account,
             address: login.origin().address.to_canonical(),
             mechanism,
-            cause: refusal.cause.unwrap_or_else(|| cause(login, refusal)),
+            cause,
         });
     }
 

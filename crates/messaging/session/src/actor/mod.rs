@@ -1,6 +1,7 @@
 //! The actor of one client session. It runs on the same worker thread as its connection and its account's actor.
 
 mod handlers;
+mod observation;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -231,21 +232,6 @@ impl SessionActor {
         self.registration = key.map(|key| Box::new(self.shared.registry.insert(key, port)));
     }
 
-    /// Reports stanzas to the trace of the account, if an administrator has started one.
-    fn trace(&self, is_from_client: bool, stanzas: &mut dyn Iterator<Item = &Stanza>) {
-        let traces = self.shared.registry.traces();
-        if traces.is_active()
-            && let Some(key) = self.session.key()
-        {
-            traces.record(
-                &key.jid,
-                is_from_client,
-                stanzas,
-                self.shared.clock.unix_millis(),
-            );
-        }
-    }
-
     /// Sends a message to the connection, if there is one.
     ///
     /// The connection's mailbox cannot grow without bound. Stanzas are limited by `session.max_outgoing_bytes`.
@@ -284,7 +270,7 @@ impl SessionActor {
         if self.session.key().is_none() {
             return;
         }
-        self.trace(true, &mut stanzas.iter());
+        self.observe_input(&stanzas);
         let mut stamped = Vec::with_capacity(stanzas.len());
         for stanza in stanzas {
             if let Some(managed) = &mut self.managed {
@@ -337,6 +323,10 @@ impl SessionActor {
         let busy = StanzaError::new(Condition::ResourceConstraint);
         let answered = |stanza: &Stanza| {
             let reply = stanza.error_reply(&busy)?;
+            self.shared
+                .registry
+                .traces()
+                .record_refusal(stanza, &busy, &self.shared.clock);
             metrics
                 .shared
                 .count_error_reply(stanza.kind, busy.condition);
@@ -348,6 +338,7 @@ impl SessionActor {
 
     /// Sends replies that the session generated itself.
     fn send_own_replies(&mut self, replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
+        self.observe_output(&replies);
         self.close_requests(&replies);
         if self.reserve_for_replies(&replies, ctx) {
             self.deliver(replies, ctx);
@@ -406,7 +397,7 @@ impl SessionActor {
         ctx: &mut Context<Self>,
     ) {
         self.drop_duplicates(&mut batch, ctx);
-        self.trace(false, &mut batch.iter().map(|it| &it.stanza));
+        self.observe_output(&batch);
         self.close_requests(&batch);
         if self.is_in_transit() {
             return self.undelivered.extend(batch);
@@ -468,6 +459,7 @@ impl SessionActor {
         let Some(key) = self.session.key() else {
             return;
         };
+        self.observe_confirmation(&key.jid, &rows);
         if let Err(busy) = self.shared.homes.confirmed(&key, rows) {
             let limited = self.shared.metrics.limited.of(SessionLimitLabel::HomeQueue);
             limited.increment();

@@ -2,8 +2,8 @@
 
 use rookery_accounts::{AccountEffect, AccountInput};
 use rookery_delivery::{
-    BatchRejectReason, BoundResource, FlowControlPermit, RejectedBatch, SessionCloseReason,
-    SessionDelivery, SessionId, SessionKey,
+    BatchRejectReason, BoundResource, FlowControlPermit, MessageFate, RejectedBatch, Sender,
+    SessionCloseReason, SessionDelivery, SessionId, SessionKey, Usage,
 };
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
@@ -51,6 +51,7 @@ impl WorkerLocalAccounts {
             AccountEffect::End(reason) => self.ending.push((account.clone(), reason)),
             AccountEffect::StartRoomsTimer => self.start_rooms_timer(account),
             AccountEffect::Reload => self.mark_stale(account),
+            AccountEffect::Trace(traced) => self.trace(account, *traced),
             AccountEffect::Expire(session) => {
                 self.sessions.expire(account, session, self.clock.now());
             }
@@ -74,14 +75,35 @@ impl WorkerLocalAccounts {
                 self.dispatcher.send(effect, departure.as_ref().or(permit));
             }
             AccountEffect::FanOut { .. } | AccountEffect::Probe { .. } => {
-                self.record_early_presence(&effect);
-                match effect {
-                    AccountEffect::FanOut { stanza, to } => self.fan_out(stanza, to, permit),
-                    probe => self.dispatcher.send(probe, permit),
-                }
+                self.broadcast(account, effect, permit)
             }
             other => self.dispatcher.send(other, permit),
         }
+    }
+
+    fn trace(&self, account: &BareJid, (message, fate, reason): (Stanza, MessageFate, String)) {
+        let (host, now) = (Some(account.domain()), self.clock.unix_millis());
+        self.env
+            .traces
+            .record_fate_at(host, &message, fate, &reason, now);
+    }
+
+    fn broadcast(
+        &mut self,
+        account: &BareJid,
+        effect: AccountEffect,
+        permit: Option<&FlowControlPermit>,
+    ) {
+        self.record_early_presence(&effect);
+        let AccountEffect::FanOut { stanza, to } = effect else {
+            return self.dispatcher.send(effect, permit);
+        };
+        let (sender, usage) = (
+            Sender::Client(account.clone(), None),
+            Usage::deliveries(to.len()),
+        );
+        self.metrics.shared.traffic.record(sender, usage);
+        self.fan_out(stanza, to, permit);
     }
 
     /// Sends a stanza to several recipients. An ended session's resource waits only for its local contacts, because

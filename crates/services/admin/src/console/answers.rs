@@ -115,9 +115,10 @@ fn readable(name: &str, value: &Value, now: u64) -> Markup {
 /// Shows the state of a node, a host or an account.
 pub(super) fn state_badge(state: &str) -> Markup {
     let tone = match state {
-        "serving" | "active" | "online" => "good",
-        "joining" | "draining" | "unknown" => "warn",
-        "down" | "silent" | "not_ready" | "banned" | "suspended" | "erasing" => "bad",
+        "serving" | "active" | "online" | "ok" => "good",
+        "joining" | "draining" | "unknown" | "limited" => "warn",
+        "down" | "silent" | "not_ready" | "banned" | "suspended" | "erasing" | "degraded"
+        | "blocked" => "bad",
         _ => "",
     };
     html! { span class={ "badge " (tone) } { (label(state)) } }
@@ -141,7 +142,8 @@ pub(super) fn table(
         }
     }
     columns.retain(|column| rows.iter().any(|it| !it.field(column).is_null()));
-    let action = links::row_action(operation, name).filter(|it| cx.may(it.operation));
+    let mut actions = links::row_actions(operation, name);
+    actions.retain(|it| cx.may(it.operation));
     html! {
         @if rows.is_empty() {
             p.empty { "None." }
@@ -149,10 +151,10 @@ pub(super) fn table(
             ul { @for row in rows { li { (cell(cx, name, name, row)) } } }
         } @else {
             div.table { table {
-                thead { tr { @for column in &columns { th { (label(column)) } } @if action.is_some() { td {} } } }
+                thead { tr { @for column in &columns { th { (label(column)) } } @if !actions.is_empty() { td {} } } }
                 tbody { @for row in rows { tr {
                     @for column in &columns { td data-label=(label(column)) { div { (cell(cx, name, column, row.field(column))) } } }
-                    @if let Some(action) = &action { td.buttons { (row_button(cx, action, row)) } }
+                    @if !actions.is_empty() { td.buttons { @for action in &actions { (row_button(cx, action, row)) " " } } }
                 } } }
             } }
         }

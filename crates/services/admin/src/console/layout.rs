@@ -8,14 +8,16 @@ use super::{BACK_FIELD, CSRF_FIELD, PATH, answers};
 use crate::error::AdminError;
 
 /// The path and title of each page in the navigation, and the operation that it needs.
-const NAVIGATION: [[&str; 3]; 8] = [
+const NAVIGATION: [[&str; 3]; 10] = [
     ["", "Overview", "list_hosts"],
     ["hosts", "Hosts", "node_health"],
     ["users", "Users", "search_users"],
     ["rooms", "Rooms", "list_rooms"],
     ["sessions", "Sessions", "list_sessions"],
+    ["top", "Top senders", "top"],
     ["federation", "Federation", "list_streams"],
     ["tokens", "Tokens", "list_tokens"],
+    ["audit", "Audit log", "list_audit_entries"],
     ["operations", "All operations", "list_hosts"],
 ];
 
@@ -99,7 +101,7 @@ pub(super) fn login(target: &str, error: Option<&str>) -> Markup {
             input type="hidden" name=(BACK_FIELD) value=(target);
             label for="token" { "Token" }
             input #token name="token" type="password" autocomplete="current-password" required autofocus;
-            small { "Ask the server's operator for one, or run " code { "rookery admin token" } "." }
+            small { "Ask the server's operator for one, or run " code { "rookery token create" } "." }
             button.primary { "Log in" }
         }
     };

@@ -11,7 +11,15 @@ pub(super) struct RowAction {
 /// Whether an operation destroys data or locks users out, judged by its verb.
 pub(super) fn is_dangerous(operation: &str) -> bool {
     let verbs = [
-        "ban_", "delete_", "destroy_", "erase_", "log_out", "remove_", "revoke_", "suspend_",
+        "ban_",
+        "block_sender",
+        "delete_",
+        "destroy_",
+        "erase_",
+        "log_out",
+        "remove_",
+        "revoke_",
+        "suspend_",
     ];
     verbs.iter().any(|it| operation.starts_with(it))
 }
@@ -23,16 +31,34 @@ pub(super) fn target(table: &str, column: &str) -> Option<(&'static str, &'stati
             "users" | "members" | "sessions" | "occupants" | "followers" | "affiliations",
             "jid" | "users",
         )
+        | ("accounts", "name")
         | ("contacts", "contact") => Some(("user", "jid")),
-        ("rooms", "rooms" | "room" | "jid") => Some(("room", "jid")),
-        ("hosts", "hosts" | "host") => Some(("host", "host")),
+        ("rooms", "rooms" | "room" | "jid" | "name") => Some(("room", "jid")),
+        ("hosts", "hosts" | "host" | "name") => Some(("host", "host")),
         _ => None,
     }
 }
 
+/// The buttons of each row in a table of an operation's answer.
+pub(super) fn row_actions(operation: &str, table: &str) -> Vec<RowAction> {
+    let slow_down = (operation == "top" && table != "rooms").then_some(RowAction {
+        label: "Slow down",
+        operation: "limit_sender",
+        fields: &[("sender", "name")],
+    });
+    slow_down
+        .into_iter()
+        .chain(row_action(operation, table))
+        .collect()
+}
+
 /// The link of each row in an operation's table.
-pub(super) fn row_action(operation: &str, table: &str) -> Option<RowAction> {
+fn row_action(operation: &str, table: &str) -> Option<RowAction> {
     let (label, operation, fields): (_, _, &[_]) = match (operation, table) {
+        ("list_sender_limits", _) => ("Release", "release_sender", &[("sender", "sender")]),
+        ("top", "accounts") => ("Ban", "ban_user", &[("jid", "name")]),
+        ("top", "hosts") => ("Suspend", "suspend_host", &[("host", "name")]),
+        ("top", "addresses" | "domains") => ("Block", "block_sender", &[("sender", "name")]),
         ("list_sessions", _) => ("Disconnect", "disconnect", &[("jid", "jid")]),
         ("list_devices", _) => ("Remove", "remove_device", &[("id", "id")]),
         ("list_contacts", _) => ("Remove", "remove_contact", &[("contact", "contact")]),

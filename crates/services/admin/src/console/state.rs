@@ -7,11 +7,13 @@ use super::history::{self, LoadHistory};
 use super::jobs::{self, Jobs};
 use crate::executor::AdminOperations;
 
-/// The console's load history and background jobs. Both are kept only in memory.
+/// The console's load history, background jobs and latest audit entries. They are kept only in memory.
 #[derive(Debug)]
 pub struct ConsoleState {
     pub(super) history: LoadHistory,
     pub(super) jobs: Jobs,
+    /// The newest first.
+    pub(crate) audit: parking_lot::Mutex<std::collections::VecDeque<crate::operations::AuditEntry>>,
     pub(super) process_metrics: fn() -> String,
     pub(super) host_options: fn() -> Vec<OptionField>,
 }
@@ -27,6 +29,7 @@ impl ConsoleState {
         Self {
             history: LoadHistory::default(),
             jobs: Jobs::new(registry),
+            audit: parking_lot::Mutex::default(),
             process_metrics,
             host_options,
         }

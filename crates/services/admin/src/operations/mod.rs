@@ -2,6 +2,7 @@
 
 mod absence;
 mod announce;
+mod audit_entries;
 mod bans;
 mod blocking;
 mod cluster;
@@ -22,6 +23,7 @@ mod host_removal;
 mod host_scram;
 mod hosts;
 mod links;
+mod message_search;
 pub(crate) mod messages;
 mod motd;
 mod presence;
@@ -31,11 +33,14 @@ mod room_followers;
 mod room_options;
 mod rooms;
 mod roster;
+mod sender_limits;
 mod server;
+mod service_states;
 mod sessions;
 mod stored_xml;
 mod streams;
 mod tokens;
+mod top;
 mod trace;
 mod unserved_accounts;
 mod unused_users;
@@ -45,12 +50,14 @@ mod users;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::audit_entries::AuditEntry;
 pub use self::cluster::{
     ClusterStatus, DrainNode, Leader, Rebalance, RemoveNode, TransferLeader, UndrainNode,
 };
 pub use self::host_details::{Hosts, ListHosts};
 pub use self::rooms::{CreateRoom, ListRooms, RoomPage, SetAffiliation, ShowRoom};
-pub use self::server::{CompareSettings, SettingsComparison};
+pub use self::server::{CompareSettings, Health, NodeHealth, SettingsComparison};
+pub use self::service_states::ServiceState;
 pub use self::streams::{CloseStreams, ClosedStreams, ListStreams, Streams};
 pub use self::users::{
     AddUser, DeleteUser, Existence, ImportResult, ImportUsers, ListUsers, MAX_USERS_PER_BATCH,
@@ -93,6 +100,12 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<failed_logins::ListFailedLogins>(),
     AnyOperation::of::<trace::StartTrace>(),
     AnyOperation::of::<trace::ShowTrace>(),
+    AnyOperation::of::<message_search::FindMessages>(),
+    AnyOperation::of::<top::Top>(),
+    AnyOperation::of::<sender_limits::LimitSender>(),
+    AnyOperation::of::<sender_limits::BlockSender>(),
+    AnyOperation::of::<sender_limits::ReleaseSender>(),
+    AnyOperation::of::<sender_limits::ListSenderLimits>(),
     AnyOperation::of::<roster::ListContacts>(),
     AnyOperation::of::<roster::SetContact>(),
     AnyOperation::of::<roster::RemoveContact>(),
@@ -153,7 +166,8 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<tokens::CreateToken>(),
     AnyOperation::of::<tokens::ListTokens>(),
     AnyOperation::of::<tokens::RevokeToken>(),
-    AnyOperation::of::<server::NodeHealth>(),
+    AnyOperation::of::<audit_entries::ListAuditEntries>(),
+    AnyOperation::of::<NodeHealth>(),
     AnyOperation::of::<CompareSettings>(),
     AnyOperation::of::<ListStreams>(),
     AnyOperation::of::<CloseStreams>(),
@@ -185,7 +199,10 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<trace::StartTrace>(),
     AnyNodeQuery::of::<trace::ShowTrace>(),
     AnyNodeQuery::of::<trace::DiscardTrace>(),
-    AnyNodeQuery::of::<server::NodeHealth>(),
+    AnyNodeQuery::of::<NodeHealth>(),
+    AnyNodeQuery::of::<top::NodeTop>(),
+    AnyNodeQuery::of::<sender_limits::KnowsSenderLimits>(),
+    AnyNodeQuery::of::<audit_entries::ListAuditEntries>(),
 ];
 
 /// The operation succeeded.

@@ -1,11 +1,11 @@
 //! Traces the stanzas of one account on all nodes.
 
-use rookery_delivery::MAX_TRACES;
+use rookery_delivery::{MAX_TRACES, TrafficMeter};
 
 use super::prelude::*;
 use crate::error::ErrorCode;
 
-/// Record the envelopes of an account's stanzas for a time, without their content.
+/// Record the envelopes of an account's stanzas, and the fate of its messages, for a time and without content.
 ///
 /// Each node keeps the last 1,000 in memory. A new trace replaces the account's earlier one.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -83,7 +83,7 @@ pub(super) struct Trace {
 pub(super) struct TracedStanza {
     time: Timestamp,
     resource: String,
-    /// `sent` by the client, or `received` by its session.
+    /// `sent` by the account, or `received` for it.
     direction: String,
     /// The element's name, type and error condition.
     stanza: String,
@@ -92,6 +92,13 @@ pub(super) struct TracedStanza {
     id: Option<String>,
     /// The namespace or name of each child element.
     payloads: Vec<String>,
+    /// For a message: `delivered`, `unconfirmed`, `confirmed`, `written`, `stored`, `pushed`, `filtered`, `refused` or
+    /// `dropped`. For a push service's answer: `push_taken` or `push_refused`.
+    #[serde(default)]
+    fate: Option<String>,
+    /// The rule or error behind the fate.
+    #[serde(default)]
+    reason: Option<String>,
 }
 
 impl Operation for ShowTrace {
@@ -136,12 +143,14 @@ impl NodeQuery for ShowTrace {
                 peer: it.peer.map(|peer| peer.to_string()),
                 id: it.id,
                 payloads: it.payloads,
+                fate: it.fate.map(|it| it.name().to_owned()),
+                reason: Some(it.reason).filter(|it| !it.is_empty()),
             });
         rows.collect()
     }
 }
 
-/// Discards the trace of an erased account.
+/// Discards the trace and the traffic counts of an erased account.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct DiscardTrace(pub(super) BareAddress);
 
@@ -151,6 +160,7 @@ impl NodeQuery for DiscardTrace {
 
     fn answer(&self, node: &LocalNode, _: u64) -> Vec<()> {
         node.sessions.traces().remove(&self.0.0);
+        TrafficMeter::of(&node.metrics).forget(&self.0.0);
         Vec::new()
     }
 }

@@ -84,6 +84,7 @@ impl Operation for DeleteUser {
         let ended = cx.end_sessions(&account).await;
         deleted?;
         ended?;
+        super::sender_limits::forget(cx, &account).await?;
         // Traces and failed logins are only in memory, so there are none without a running server.
         let account = BareAddress(account);
         drop(tokio::join!(

@@ -60,6 +60,10 @@ fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
 }
 
 impl StanzaFilter for BlockListFilter {
+    fn rule(&self) -> &'static str {
+        "the block list"
+    }
+
     /// Bounces stanzas to blocked addresses (§3.3). Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         let Some(to) = &stanza.to else {

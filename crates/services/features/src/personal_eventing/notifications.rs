@@ -123,6 +123,10 @@ impl SessionEventHandler for PepLastItemSender {
 // === impl PepNotifyFilter ===
 
 impl StanzaFilter for PepNotifyFilter {
+    fn rule(&self) -> &'static str {
+        "the filter for PEP notifications"
+    }
+
     fn filters_per_session(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {
         is_implicit(stanza)
     }

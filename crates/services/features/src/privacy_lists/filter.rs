@@ -16,6 +16,10 @@ pub(super) struct PrivacyListFilter;
 // === impl PrivacyListFilter ===
 
 impl StanzaFilter for PrivacyListFilter {
+    fn rule(&self) -> &'static str {
+        "a privacy list"
+    }
+
     /// Bounces denied stanzas. Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         let Some(to) = &stanza.to else {

@@ -7,6 +7,7 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
+use rookery_telemetry::{Fault, FaultMonitor};
 
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
@@ -96,6 +97,7 @@ struct PushNotifier {
     settings: ReloadableSettings<crate::FeaturesConfig>,
     bytes_per_account: u64,
     notified: CounterFamily<PushOutcome>,
+    monitor: FaultMonitor,
 }
 
 /// An `<enable/>` request, which registers a push service for the account.
@@ -164,6 +166,7 @@ impl PushFeature {
                 settings: settings.clone(),
                 bytes_per_account,
                 notified,
+                monitor: FaultMonitor::of(metrics, Fault::PushService),
             },
         }
     }
@@ -394,6 +397,10 @@ impl UndeliveredMessageHandler for PushNotifier {
         let mut pending = pending(account.feature_state);
         if pending.track(id, target.clone()) {
             self.notified.of(PushOutcome::Unanswered).increment();
+            self.monitor.failed_for(
+                account.jid,
+                format_args!("{}: no answer", target.jid.domain()),
+            );
         }
         let pending = FeatureStateUpdate::for_session_data(Some(pending));
         vec![
@@ -426,6 +433,14 @@ impl UndeliveredMessageHandler for PushNotifier {
             }
             Err(_) => PushOutcome::Disabled,
         };
+        match answer {
+            Ok(()) => self.monitor.succeeded(),
+            Err(error) if is_transient(error) => self.monitor.failed_for(
+                account.jid,
+                format_args!("{}: {}", from.domain(), error.condition.as_str()),
+            ),
+            Err(_) => {}
+        }
         let mut services = enabled(account.feature_state);
         let is_enabled = services.contains(&target);
         if outcome != PushOutcome::Deferred || !is_enabled {

@@ -137,6 +137,19 @@ pub(crate) struct ArchiveView {
 // === impl RoomWritesAndActions ===
 
 impl RoomWritesAndActions {
+    /// The number of recipients of its broadcasts, and the number of its error replies.
+    pub(crate) fn recipients_and_errors(&self) -> (usize, usize) {
+        self.effects
+            .iter()
+            .fold((0, 0), |(recipients, errors), effect| match effect {
+                RoomEffect::FanOut(_, to)
+                | RoomEffect::Reflect { to, .. }
+                | RoomEffect::NotifyAbsent(_, to) => (recipients + to.len(), errors),
+                RoomEffect::Send(stanza) if stanza.is_error() => (recipients, errors + 1),
+                _ => (recipients, errors),
+            })
+    }
+
     /// Creates a value with no store writes, whose only action is to send `stanza`, if there is one.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {

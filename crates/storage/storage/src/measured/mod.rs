@@ -2,6 +2,7 @@
 
 mod log;
 
+use rookery_telemetry::{Fault, FaultMonitor};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,13 @@ use crate::{
 
 type Result<T> = std::result::Result<T, StoreError>;
 
+/// An append that takes longer counts as failed in the health report.
+const SLOW_APPEND: Duration = Duration::from_secs(5);
+
 /// Wraps a storage backend with metrics, and implements the same storage traits.
 #[derive(Debug)]
 pub struct MeteredStore<S: ?Sized, Backend: MetricLabel> {
+    appends: FaultMonitor,
     inner: Arc<S>,
     gate: StoreGate,
     backend: Backend,
@@ -43,6 +48,7 @@ impl<S: ?Sized, Backend: MetricLabel> MeteredStore<S, Backend> {
         Self {
             inner,
             gate: StoreGate::default(),
+            appends: FaultMonitor::of(registry, Fault::MessageStore),
             backend,
             timeout,
             operations: registry.counters3(
@@ -71,6 +77,7 @@ impl<S: ?Sized, Backend: MetricLabel> MeteredStore<S, Backend> {
         MeteredStore {
             inner,
             gate: self.gate.clone(),
+            appends: self.appends.clone(),
             backend: self.backend,
             timeout: self.timeout,
             operations: self.operations.clone(),
@@ -104,6 +111,16 @@ impl<S: ?Sized, Backend: MetricLabel> MeteredStore<S, Backend> {
             .of(self.backend, operation, outcome)
             .increment();
         self.duration.of(self.backend, operation).observe(elapsed);
+        if operation == StoreOperationLabel::AppendLog {
+            match &result {
+                Ok(_) if elapsed < SLOW_APPEND => self.appends.succeeded(),
+                Ok(_) => self
+                    .appends
+                    .failed(format_args!("a write took {} seconds", elapsed.as_secs())),
+                Err(StoreError::Fenced) => {}
+                Err(error) => self.appends.failed(error),
+            }
+        }
         result
     }
 }

@@ -110,6 +110,7 @@ impl StanzaDispatcher {
             | AccountEffect::Forget(_)
             | AccountEffect::Confirm(_)
             | AccountEffect::Redo(_)
+            | AccountEffect::Trace(_)
             | AccountEffect::Results(..) => {}
         }
     }
@@ -229,6 +230,7 @@ impl StanzaDispatcher {
             return None;
         };
         self.metrics.settle(stanza.kind, RoutingOutcome::Bounced);
+        self.env.traces.record_refusal(stanza, error, &self.clock);
         self.metrics
             .shared
             .count_error_reply(stanza.kind, error.condition);

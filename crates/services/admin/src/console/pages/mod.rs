@@ -6,6 +6,7 @@ mod operations;
 mod overview;
 mod rooms;
 mod search;
+mod top;
 mod users;
 
 use futures_util::FutureExt as _;
@@ -31,6 +32,8 @@ pub(super) fn view<'a>(cx: &'a ConsoleContext<'a>) -> BoxFuture<'a, AdminResult<
         "search" => search::page(cx).map(Ok).boxed(),
         "job" => jobs::page(cx).boxed(),
         "sessions" => sessions(cx).boxed(),
+        "top" => top::page(cx).boxed(),
+        "audit" => audit(cx).boxed(),
         "federation" => federation(cx).boxed(),
         "tokens" => tokens(cx).boxed(),
         "operations" => ready(Ok(operations::page(cx))).boxed(),
@@ -61,6 +64,15 @@ async fn federation(cx: &ConsoleContext<'_>) -> AdminResult<View> {
             "Streams with other servers",
             paged(cx, "list_streams", "streams").await?,
         )
+    })
+}
+
+async fn audit(cx: &ConsoleContext<'_>) -> AdminResult<View> {
+    let entries = paged(cx, "list_audit_entries", "entries").await?;
+    let content = html! { p { "Each node remembers its last 1,000 entries until it restarts. The nodes' logs have all of them." } (entries) };
+    Ok(View {
+        badges: filters(cx, &["host"]),
+        ..View::new("Audit log", content)
     })
 }
 

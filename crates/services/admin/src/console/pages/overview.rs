@@ -1,6 +1,7 @@
 //! The live overview: problems, charts, nodes and the store.
 
 use maud::{Markup, html};
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::jobs;
@@ -11,6 +12,8 @@ use crate::console::history::{self, MAX_GAP_MILLIS, NodeSamples, Sample};
 use crate::console::layout::{View, card};
 use crate::console::{answers, format, url};
 use crate::error::AdminResult;
+use crate::operation::JsonFields;
+use crate::operations::ServiceState;
 
 /// The periods that the charts can show, in minutes.
 const PERIODS: [u64; 3] = [5, 20, 60];
@@ -78,13 +81,19 @@ pub(super) async fn page(cx: &ConsoleContext<'_>) -> AdminResult<View> {
         &history,
         services.now(),
     );
-    let problems = problems(&nodes, cluster.as_ref());
+    let mut problems = problems(&nodes, cluster.as_ref());
+    let states = health
+        .rows("services")
+        .iter()
+        .filter_map(|it| ServiceState::deserialize(it).ok());
+    problems.extend(states.filter_map(|it| it.problem()));
     let current: Vec<_> = nodes.iter().filter_map(|it| it.current).collect();
     let period = period(cx, &history);
     let node_actions =
         html! { @if cluster.is_some() { (cx.buttons(&["rebalance", "transfer_leader"], &[])) } };
     let content = html! {
         @for problem in &problems { p.error { (format::with_code(problem)) } }
+        (services_card(cx, &health))
         (jobs)
         (card("Nodes", &node_actions, &node_table(cx, &nodes)))
         div.charts { @for chart in &CHARTS { (chart.draw(&history, &current, period)) } }
@@ -216,6 +225,20 @@ fn node_row(cx: &ConsoleContext<'_>, node: &NodeRow<'_>) -> Markup {
             td.buttons { @if cx.services().cluster.is_some() { (cx.button(action, operation, &[("node", &id)])) } }
         }
     }
+}
+
+fn services_card(cx: &ConsoleContext<'_>, health: &JsonFields) -> Markup {
+    let content = html! {
+        div.services {
+            @for row in health.rows("services") {
+                div data-service=(row.text("service")) {
+                    (format::label(row.text("service"))) " " (answers::state_badge(row.text("state")))
+                    @if row.text("service") == "backups" && !health.field("last_backup").is_null() { small { (answers::value(cx, health, "last_backup")) } }
+                }
+            }
+        }
+    };
+    card("Services", &html! {}, &content)
 }
 
 fn store(current: &[&Sample]) -> Markup {

@@ -155,7 +155,7 @@ fn storage(cx: &ConsoleContext<'_>, user: &JsonFields) -> Markup {
     };
     card(
         "Storage",
-        &html! { @if !user.field("uploaded_bytes").is_null() { (cx.button("Files", "list_files", &[])) } (cx.button("Export", "export_user", &[])) },
+        &html! { @if !user.field("uploaded_bytes").is_null() { (cx.button("Files", "list_files", &[])) } (cx.button("Messages", "find_messages", &[])) (cx.button("Export", "export_user", &[])) },
         &content,
     )
 }

@@ -3,6 +3,7 @@
 //! the room's stanzas.
 
 mod actions;
+mod traffic;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -209,7 +210,7 @@ impl ServiceStateMachine for RoomActorState {
             return RoomWritesAndActions::default();
         }
         let home = self.home.take();
-        match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
+        let step = match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
                 let now = self.context.shared.clock.unix_millis();
                 let home = self.home.insert(home);
@@ -223,7 +224,9 @@ impl ServiceStateMachine for RoomActorState {
                 step
             }
             Err(condition) => RoomWritesAndActions::reply(refusal(&arrived.stanza, condition)),
-        }
+        };
+        self.record_traffic(&arrived.stanza, &step);
+        step
     }
 
     fn handle_event(&mut self, mut event: RoomActorEvent) -> Vec<RoomWritesAndActions> {
@@ -280,7 +283,12 @@ impl ServiceStateMachine for RoomActorState {
         let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
         Box::pin(async move {
             let written = context.store.write(&handle, write, authors, ingress).await;
-            written.inspect_err(|_| context.shared.metrics.failed_writes.increment())
+            let metrics = &context.shared.metrics;
+            match &written {
+                Ok(_) => metrics.writes.succeeded(),
+                Err(error) => metrics.count_failed_write(error),
+            }
+            written
         })
     }
 

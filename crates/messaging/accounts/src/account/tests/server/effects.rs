@@ -246,6 +246,7 @@ impl TestServer {
             AccountEffect::ArchiveCopyLost(_) => self.uncopied += 1,
             AccountEffect::Bound(session, answer) => self.answer_bind(session, answer),
             AccountEffect::StartRoomsTimer => self.transcript.push("rooms timer".to_owned()),
+            AccountEffect::Trace(_) => panic!("no account is traced"),
             AccountEffect::Reload => self.transcript.push("reloaded".to_owned()),
             AccountEffect::Close(session, why) => {
                 self.transcript.push(format!("{}: {why:?}", session.0));

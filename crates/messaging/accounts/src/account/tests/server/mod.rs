@@ -147,6 +147,7 @@ impl TestServer {
                 groups: crate::SharedGroups::new(),
                 privileged_iq_key: crate::PrivilegedIqKey::default(),
                 hooks: rookery_delivery::Hooks::default(),
+                traces: rookery_delivery::StanzaTraces::default(),
                 config: ReloadableSettings::new(config),
                 hosts: hosts(true),
                 features: features([]),
