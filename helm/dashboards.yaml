@@ -35,7 +35,7 @@ overview:
         whole_job: true
         thresholds: {critical: '<= 0', alert: RookeryNoNodeServing}
         queries:
-          servers: &serving count(rookery_lifecycle_state{state="serving"} == 1 unless on (instance) rookery_ready == 0) or vector(0)
+          servers: &serving count(rookery_lifecycle_state{state="serving"} == 1 unless on (instance, pod) rookery_ready == 0) or vector(0)
       - title: Users online
         question: How many accounts have a session?
         unit: short
@@ -48,7 +48,7 @@ overview:
         kind: stat
         thresholds: {warning: '> 0.85', alert: RookeryConnectionsHigh}
         queries:
-          connections: max(sum by (instance) (rookery_connections) / on (instance) rookery_connection_capacity)
+          connections: max(sum by (instance, pod) (rookery_connections) / on (instance, pod) rookery_connection_capacity)
       - title: Messages lost
         question: How many messages were lost in the selected time range? Must be 0.
         unit: short
@@ -63,7 +63,7 @@ overview:
         thresholds: {warning: '> 10', alert: RookeryMessagesUnaccounted}
         queries:
           # As in the alert, allow for 5 seconds of traffic.
-          messages: clamp_min(max(abs(instance:rookery_messages_unaccounted:sum) - on (instance) 5 * sum by (instance) (rate(rookery_messages_accepted_total[$__rate_interval]))), 0)
+          messages: clamp_min(max(abs(instance:rookery_messages_unaccounted:sum) - on (instance, pod) 5 * sum by (instance, pod) (rate(rookery_messages_accepted_total[$__rate_interval]))), 0)
       - title: Serving nodes
         question: How many nodes are running, serving and expected?
         unit: short
@@ -84,7 +84,25 @@ overview:
         unit: short
         thresholds: {warning: '> 2', alert: RookeryCrashLooping}
         queries:
-          '{{instance}}': changes(process_start_time_seconds[30m])
+          '{{pod}} {{instance}}': changes(process_start_time_seconds[30m])
+    Users' view:
+      - title: Degraded services
+        question: Which services fail for users, why, and on how many nodes?
+        unit: short
+        queries:
+          '{{service}}: {{cause}}': sum by (service, cause) (rookery_service_degraded) > 0
+      - title: Probe
+        question: Does each step of `rookery check probe` work? 1 means yes.
+        unit: short
+        whole_job: true
+        queries:
+          '{{step}}': min by (step) (rookery_probe_success)
+      - title: Probe time (p90)
+        question: How long does each step of the probe take?
+        unit: s
+        whole_job: true
+        queries:
+          '{{step}}': histogram_quantile(0.9, sum by (step, le) (rate(rookery_probe_duration_seconds_bucket[$__rate_interval])))
     Logins:
       - title: Login success
         question: What fraction of logins completes without a server error? The SLO is 99.9 %.
@@ -162,11 +180,6 @@ overview:
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_sm_resumptions_total[$__rate_interval]))
-      - title: Push notifications
-        question: How many push notifications are there per second, by outcome?
-        unit: ops
-        queries:
-          '{{outcome}}': sum by (outcome) (rate(rookery_push_notifications_total[$__rate_interval]))
       - title: Blocked stanzas
         question: How many stanzas do block lists stop?
         unit: ops
@@ -187,6 +200,67 @@ overview:
         unit: ops
         queries:
           searches: sum(rate(rookery_user_searches_total[$__rate_interval]))
+    Hosts:
+      - title: Messages by host
+        question: How many messages do each host's clients send per second?
+        unit: ops
+        queries:
+          '{{host}}': sum by (host) (rate(rookery_host_messages_total[$__rate_interval]))
+      - title: Logins by host
+        question: What is each host's login rate, by result?
+        unit: ops
+        queries:
+          '{{host}} {{result}}': sum by (host, result) (rate(rookery_host_logins_total[$__rate_interval]))
+      - title: Errors by host
+        question: How many error stanzas do each host's clients get per second?
+        unit: ops
+        queries:
+          '{{host}}': sum by (host) (rate(rookery_host_errors_total[$__rate_interval]))
+      - title: Sessions by host
+        question: How many sessions does each host have?
+        unit: short
+        queries:
+          '{{host}}': sum by (host) (rookery_sessions)
+      - title: Limited senders
+        question: How many senders has an operator limited, and how often per second do they wait?
+        unit: short
+        queries:
+          senders: max(rookery_sender_limits)
+          pauses: sum(rate(rookery_sender_limit_pauses_total[$__rate_interval]))
+    Federation:
+      - title: Streams with other servers
+        question: How many streams are open?
+        unit: short
+        queries:
+          '{{direction}}': sum by (direction) (rookery_s2s_connections)
+      - title: Attempts to open a stream
+        question: How do attempts to open a stream end?
+        unit: ops
+        queries:
+          '{{direction}} {{outcome}}': sum by (direction, outcome) (rate(rookery_s2s_attempts_total[$__rate_interval]))
+      - title: Federated stanzas
+        question: How many stanzas are exchanged with other servers per second, and how many bounce?
+        unit: ops
+        queries:
+          '{{direction}}': sum by (direction) (rate(rookery_s2s_stanzas_total[$__rate_interval]))
+          bounced: sum(rate(rookery_s2s_returned_total[$__rate_interval]))
+      - title: Stanzas queued for other servers
+        question: How many stanzas wait for a stream?
+        unit: short
+        queries:
+          '{{pod}} {{instance}}': rookery_s2s_queue_stanzas
+    Push:
+      - title: Push notifications
+        question: How many push notifications are there per second, by outcome?
+        unit: ops
+        queries:
+          '{{outcome}}': sum by (outcome) (rate(rookery_push_notifications_total[$__rate_interval]))
+      - title: Waiting notifications
+        question: How many notifications have their services not taken, and how many are given up per second?
+        unit: short
+        queries:
+          waiting: sum(rookery_push_waiting_notifications)
+          abandoned: sum(rate(rookery_push_abandoned_notifications_total[$__rate_interval]))
     Services:
       - title: Rooms
         question: How many rooms are in use, and how many occupants do they have?
@@ -218,7 +292,7 @@ overview:
         question: How long does it take to load a room from the store, after a restart or a move to another node?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_muc_load_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_muc_load_duration_seconds_bucket[$__rate_interval])))
       - title: Components
         question: Which components are connected?
         unit: short
@@ -361,20 +435,20 @@ overview:
         question: How many messages to SIP users are queued or await a response? The limit per node is sip.max_queued_messages.
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_sip_queued_messages)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_sip_queued_messages)
     Store:
       - title: Store up
         question: Is the store available on each node? 1 means yes.
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryStoreDown}
         queries:
-          '{{instance}} {{backend}}': min by (instance, backend) (rookery_store_up)
+          '{{pod}} {{instance}} {{backend}}': min by (instance, pod, backend) (rookery_store_up)
       - title: Store mismatch
         question: Does a node refuse its store, because that was emptied, is being restored or belongs to another cluster? 1 means yes.
         unit: short
         thresholds: {critical: '>= 1', alert: RookeryStoreMismatch}
         queries:
-          '{{instance}}': max by (instance) (rookery_store_mismatch)
+          '{{pod}} {{instance}}': max by (instance, pod) (rookery_store_mismatch)
       - title: Time since the store went back
         question: How long ago was the store restored, adopted, or found to have gone back in time? Empty means never.
         unit: s
@@ -404,7 +478,7 @@ overview:
         unit: percentunit
         thresholds: {critical: '> 0.01', alert: RookeryStoreFailing}
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval])) / sum by (instance) (rate(rookery_store_operations_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval])) / sum by (instance, pod) (rate(rookery_store_operations_total[$__rate_interval]))
       - title: Store latency (p99)
         question: How long do store operations take, by backend?
         unit: s
@@ -427,7 +501,7 @@ node:
         unit: s
         kind: stat
         queries:
-          '{{instance}}': time() - process_start_time_seconds
+          '{{pod}} {{instance}}': time() - process_start_time_seconds
       - title: Certificate expiry
         question: How long until each certificate expires, by configuration table?
         unit: s
@@ -461,38 +535,38 @@ node:
         unit: short
         kind: stat
         queries:
-          '{{instance}}': rookery_metrics_series
+          '{{pod}} {{instance}}': rookery_metrics_series
       - title: State
         question: Which lifecycle state is each node in?
         unit: short
         queries:
-          '{{instance}} {{state}}': rookery_lifecycle_state == 1
+          '{{pod}} {{instance}} {{state}}': rookery_lifecycle_state == 1
       - title: Failing readiness gates
         question: Why is a server not ready?
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryNotReady}
         queries:
-          '{{instance}} {{gate}}': rookery_ready == 0
+          '{{pod}} {{instance}} {{gate}}': rookery_ready == 0
       - title: Start-up time
         question: How long did each start-up phase take?
         unit: s
         queries:
-          '{{instance}} {{phase}}': rookery_startup_duration_seconds
+          '{{pod}} {{instance}} {{phase}}': rookery_startup_duration_seconds
       - title: Listeners
         question: Are the c2s listeners up? 0 means no.
         unit: short
         queries:
-          '{{instance}} {{listener}}': rookery_listener_up{listener=~"c2s|c2s_tls"}
+          '{{pod}} {{instance}} {{listener}}': rookery_listener_up{listener=~"c2s|c2s_tls"}
       - title: Certificate reloads
         question: How often are changed certificate files reloaded, by result?
         unit: ops
         queries:
-          '{{instance}} {{result}}': sum by (instance, result) (rate(rookery_tls_certificate_reloads_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{result}}': sum by (instance, pod, result) (rate(rookery_tls_certificate_reloads_total[$__rate_interval]))
       - title: Time since last reload
         question: How long ago were the configuration and the certificates last reloaded successfully?
         unit: s
         queries:
-          '{{instance}} {{files}}': time() - rookery_config_last_reload_success_timestamp_seconds
+          '{{pod}} {{instance}} {{files}}': time() - rookery_config_last_reload_success_timestamp_seconds
     Who waits:
       - title: Waiting senders
         question: How many connections are not read, for lack of capacity or because their earlier stanzas are stalled?
@@ -523,12 +597,12 @@ node:
         question: How many connections are open, by node and listener?
         unit: short
         queries:
-          '{{instance}} {{listener}}': sum by (instance, listener) (rookery_connections)
+          '{{pod}} {{instance}} {{listener}}': sum by (instance, pod, listener) (rookery_connections)
       - title: New connections
         question: How many connections are accepted per second?
         unit: ops
         queries:
-          '{{instance}} {{listener}}': sum by (instance, listener) (rate(rookery_connections_accepted_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{listener}}': sum by (instance, pod, listener) (rate(rookery_connections_accepted_total[$__rate_interval]))
       - title: Closed connections
         question: How many connections close per second, by reason?
         unit: ops
@@ -548,13 +622,13 @@ node:
         question: How long do TLS handshakes take?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_tls_handshake_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_tls_handshake_duration_seconds_bucket[$__rate_interval])))
       - title: Logins in progress
         question: How many logins are in progress, and how many are queued for password hashing?
         unit: short
         queries:
-          '{{instance}} in progress': sum by (instance) (rookery_logins_in_progress)
-          '{{instance}} hashing': sum by (instance) (rookery_login_queue)
+          '{{pod}} {{instance}} in progress': sum by (instance, pod) (rookery_logins_in_progress)
+          '{{pod}} {{instance}} hashing': sum by (instance, pod) (rookery_login_queue)
       - title: Delayed logins
         question: How often are logins delayed by the concurrency limit, or to give priority to authenticated connections?
         unit: ops
@@ -565,7 +639,7 @@ node:
         question: How many IP addresses are tracked for failed logins?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_login_failure_addresses)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_login_failure_addresses)
       - title: Login tokens
         question: How many login token events occur per second, by event?
         unit: ops
@@ -586,74 +660,74 @@ node:
         question: How many CPU cores does each node use?
         unit: short
         queries:
-          '{{instance}}': rate(process_cpu_seconds_total[$__rate_interval])
+          '{{pod}} {{instance}}': rate(process_cpu_seconds_total[$__rate_interval])
       - title: Busiest thread
         question: What fraction of the time is the busiest worker thread busy?
         unit: percentunit
         thresholds: {warning: '> 0.9'}
         queries:
-          '{{instance}}': max by (instance) (rookery_runtime_worker_busy_ratio)
+          '{{pod}} {{instance}}': max by (instance, pod) (rookery_runtime_worker_busy_ratio)
       - title: Scheduling lag (p99)
         question: How long do runnable tasks wait for a thread?
         unit: s
         thresholds: {warning: '> 0.25', alert: RookeryOverloaded}
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_runtime_scheduling_lag_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_runtime_scheduling_lag_seconds_bucket[$__rate_interval])))
       - title: Blocking pool lag (p99)
         question: How long do blocking tasks, such as file I/O, wait for a thread?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_runtime_blocking_lag_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_runtime_blocking_lag_seconds_bucket[$__rate_interval])))
       - title: Memory
         question: How does resident memory compare with the memory limit?
         unit: bytes
         queries:
-          '{{instance}} used': process_resident_memory_bytes
-          '{{instance}} limit': rookery_memory_limit_bytes
+          '{{pod}} {{instance}} used': process_resident_memory_bytes
+          '{{pod}} {{instance}} limit': rookery_memory_limit_bytes
       - title: Memory usage
         question: What fraction of its memory limit does each node use?
         unit: percentunit
         thresholds: {warning: '> 0.8', alert: RookeryMemoryHigh}
         queries:
-          '{{instance}}': process_resident_memory_bytes / on (instance) (rookery_memory_limit_bytes > 0)
+          '{{pod}} {{instance}}': process_resident_memory_bytes / on (instance, pod) (rookery_memory_limit_bytes > 0)
       - title: Allocator
         question: How much memory does the allocator hold, by kind?
         unit: bytes
         queries:
-          '{{instance}} {{kind}}': sum by (instance, kind) (rookery_memory_allocated_bytes)
+          '{{pod}} {{instance}} {{kind}}': sum by (instance, pod, kind) (rookery_memory_allocated_bytes)
       - title: Open files
         question: What fraction of the file descriptor limit is in use?
         unit: percentunit
         thresholds: {warning: '> 0.8'}
         queries:
-          '{{instance}}': process_open_fds / process_max_fds
+          '{{pod}} {{instance}}': process_open_fds / process_max_fds
       - title: Accounts in memory
         question: How many accounts are in memory?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_actors)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_actors)
       - title: Account restarts
         question: How often is an account's state machine restarted after a panic?
         unit: ops
         thresholds: {warning: '> 0'}
         queries:
-          '{{instance}} {{cause}}': sum by (instance, cause) (rate(rookery_actor_restarts_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{cause}}': sum by (instance, pod, cause) (rate(rookery_actor_restarts_total[$__rate_interval]))
     Queues:
       - title: Messages in flight
         question: How many accepted messages are not delivered or stored yet?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_messages_in_flight)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_messages_in_flight)
       - title: Queued work
         question: How many items are in the server's internal queues?
         unit: short
         queries:
-          '{{instance}} {{actor}}': sum by (instance, actor) (rookery_mailbox_messages)
+          '{{pod}} {{instance}} {{actor}}': sum by (instance, pod, actor) (rookery_mailbox_messages)
       - title: Longest queue
         question: How long is the longest account queue, rounded up to a power of two?
         unit: short
         queries:
-          '{{instance}}': max by (instance) (rookery_mailbox_messages_max)
+          '{{pod}} {{instance}}': max by (instance, pod) (rookery_mailbox_messages_max)
       - title: Queue rejections
         question: How many items are rejected because an internal queue is full, by actor?
         unit: ops
@@ -663,13 +737,13 @@ node:
         question: How many bytes are queued for slow clients?
         unit: bytes
         queries:
-          '{{instance}}': sum by (instance) (rookery_session_queue_bytes)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_session_queue_bytes)
       - title: Processing time (p99)
         question: How long does the server spend processing input and routing it?
         unit: s
         queries:
-          '{{instance}} reading': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_read_processing_duration_seconds_bucket[$__rate_interval])))
-          '{{instance}} routing': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_actor_handle_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}} reading': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_read_processing_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}} routing': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_actor_handle_duration_seconds_bucket[$__rate_interval])))
       - title: Stanza size (p99)
         question: How large are stanzas?
         unit: bytes
@@ -679,7 +753,7 @@ node:
         question: How many stanzas had a forged sender address that the server corrected?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_stanzas_spoofed_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_stanzas_spoofed_total[$__rate_interval]))
       - title: Multicast
         question: How many multicast copies are sent, and why are multicast stanzas refused?
         unit: ops
@@ -696,7 +770,7 @@ node:
         question: How many sessions have lost their connection and can be resumed?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_sm_detached_sessions)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_sm_detached_sessions)
       - title: Ended detached sessions
         question: How many detached sessions end per second, by reason?
         unit: ops
@@ -706,13 +780,13 @@ node:
         question: How many stanzas are unacknowledged, in total and on the worst stream?
         unit: short
         queries:
-          '{{instance}} all': sum by (instance) (rookery_sm_unacked_stanzas)
-          '{{instance}} one client': max by (instance) (rookery_sm_unacked_stanzas_max)
+          '{{pod}} {{instance}} all': sum by (instance, pod) (rookery_sm_unacked_stanzas)
+          '{{pod}} {{instance}} one client': max by (instance, pod) (rookery_sm_unacked_stanzas_max)
       - title: Acknowledgement time (p99)
         question: How long do clients take to acknowledge stanzas?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_sm_ack_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_sm_ack_duration_seconds_bucket[$__rate_interval])))
       - title: Resumption time (p99)
         question: How long do resumptions take, by origin of the session?
         unit: s
@@ -730,12 +804,12 @@ node:
         question: How many stanzas are replayed on resumed streams?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_sm_replayed_stanzas_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_sm_replayed_stanzas_total[$__rate_interval]))
       - title: Pending resumptions
         question: How many clients are waiting for their stream to be resumed?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_sm_resumptions_waiting)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_sm_resumptions_waiting)
     Store:
       - title: Store operations
         question: How many store operations run per second, by operation?
@@ -751,13 +825,13 @@ node:
         question: How many store operations are queued?
         unit: short
         queries:
-          '{{instance}} {{queue}}': sum by (instance, queue) (rookery_store_queue_operations)
-          '{{instance}} waiting: {{kind}}': sum by (instance, kind) (rookery_store_burst_waiting)
+          '{{pod}} {{instance}} {{queue}}': sum by (instance, pod, queue) (rookery_store_queue_operations)
+          '{{pod}} {{instance}} waiting: {{kind}}': sum by (instance, pod, kind) (rookery_store_burst_waiting)
       - title: Store size
         question: How large is the store?
         unit: bytes
         queries:
-          '{{instance}} {{backend}}': sum by (instance, backend) (rookery_store_bytes)
+          '{{pod}} {{instance}} {{backend}}': sum by (instance, pod, backend) (rookery_store_bytes)
       - title: 'PostgreSQL: archive partitions'
         question: How many partitions does the archive have?
         unit: short
@@ -773,18 +847,20 @@ node:
         question: How often is a write repeated because its outcome is unknown?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_postgres_unknown_commits_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_postgres_unknown_commits_total[$__rate_interval]))
       - title: 'PostgreSQL: locked appends'
         question: How many appends wait for a row that another transaction has locked?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_postgres_locked_appends)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_postgres_locked_appends)
       - title: 'PostgreSQL: refused connections and lost writes'
         question: Has a connection limit been reached, or has the database lacked acknowledged writes?
         unit: short
         queries:
           refused connections: sum(increase(rookery_postgres_refused_connections_total[30m]))
           lost writes: sum(increase(rookery_postgres_lost_writes_total[30m]))
+          # A node that finds lost writes restarts, which resets the counter above.
+          new generations of the store: max(changes(rookery_store_generation_timestamp_seconds[30m]))
       - title: PostgreSQL connections
         question: What fraction of the primary's connections is taken, by all its clients?
         unit: percentunit
@@ -795,41 +871,41 @@ node:
         question: How often does a node reconnect to PostgreSQL or Redis?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_store_reconnects_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_store_reconnects_total[$__rate_interval]))
       - title: 'Message log: write time (p99)'
         question: How long do writes to the message log take?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_message_log_commit_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_message_log_commit_duration_seconds_bucket[$__rate_interval])))
       - title: 'Message log: queue'
         question: How many reads and writes are queued for the message log?
         unit: short
         queries:
-          '{{instance}} writing': sum by (instance) (rookery_message_log_queue_writes)
-          '{{instance}} reading': sum by (instance) (rookery_message_log_queue_reads)
+          '{{pod}} {{instance}} writing': sum by (instance, pod) (rookery_message_log_queue_writes)
+          '{{pod}} {{instance}} reading': sum by (instance, pod) (rookery_message_log_queue_reads)
       - title: 'Message log: rows and syncs'
         question: How many rows are written to the message log, and how often is it synced?
         unit: ops
         queries:
-          '{{instance}} rows': sum by (instance) (rate(rookery_message_log_rows_total[$__rate_interval]))
-          '{{instance}} syncs': sum by (instance) (rate(rookery_message_log_syncs_total[$__rate_interval]))
+          '{{pod}} {{instance}} rows': sum by (instance, pod) (rate(rookery_message_log_rows_total[$__rate_interval]))
+          '{{pod}} {{instance}} syncs': sum by (instance, pod) (rate(rookery_message_log_syncs_total[$__rate_interval]))
       - title: 'Message log: failures'
         question: How many writes to the message log fail, by reason?
         unit: ops
         thresholds: {critical: '> 0'}
         queries:
-          '{{instance}} {{reason}}': sum by (instance, reason) (rate(rookery_message_log_failures_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{reason}}': sum by (instance, pod, reason) (rate(rookery_message_log_failures_total[$__rate_interval]))
       - title: 'Message log: index lag'
         question: How many records is the index behind the log?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_message_log_unindexed)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_message_log_unindexed)
       - title: 'Message log: index failures'
         question: How many writes to the message log's index fail?
         unit: ops
         thresholds: {critical: '> 0'}
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_message_log_index_failures_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_message_log_index_failures_total[$__rate_interval]))
     Archives:
       - title: Archive queries
         question: How many archive queries run per second, by result?
@@ -840,7 +916,7 @@ node:
         question: How long do queries take?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_archive_query_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_archive_query_duration_seconds_bucket[$__rate_interval])))
       - title: Trimmed messages
         question: How many archived messages are deleted by the age or count limit?
         unit: ops
@@ -850,24 +926,24 @@ node:
         question: How many messages do archive queries return?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_archive_results_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_archive_results_total[$__rate_interval]))
       - title: Missing archive copies
         question: How many messages have no copy in the archive of their sender, because the store failed?
         unit: ops
         thresholds: {warning: '> 0'}
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_archive_copies_lost_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_archive_copies_lost_total[$__rate_interval]))
       - title: Trim rounds
         question: How often are all archives scanned for messages to delete?
         unit: ops
         queries:
-          '{{instance}} {{result}}': sum by (instance, result) (rate(rookery_archive_trim_rounds_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{result}}': sum by (instance, pod, result) (rate(rookery_archive_trim_rounds_total[$__rate_interval]))
       - title: Last trim round
         question: How long did the last trim round take, and how long ago did it finish?
         unit: s
         queries:
-          '{{instance}} took': rookery_archive_trim_duration_seconds
-          '{{instance}} ended': time() - (rookery_archive_trim_finished_timestamp_seconds > 0)
+          '{{pod}} {{instance}} took': rookery_archive_trim_duration_seconds
+          '{{pod}} {{instance}} ended': time() - (rookery_archive_trim_finished_timestamp_seconds > 0)
     Administration and features:
       - title: Admin requests
         question: How many admin API requests arrive, by method and status code?
@@ -908,17 +984,17 @@ node:
         question: How many file transfers are being relayed?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_relay_streams)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_relay_streams)
       - title: Expired uploads
         question: How many uploaded files are deleted on expiry?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_uploads_expired_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_uploads_expired_total[$__rate_interval]))
       - title: Component connections
         question: How many component connections are open?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_component_connections)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_component_connections)
       - title: 'Entity capabilities: lookups'
         question: How many capability cache lookups are there, by result?
         unit: ops
@@ -934,12 +1010,12 @@ node:
         question: How many capability sets are cached?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_capabilities_cached)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_capabilities_cached)
       - title: 'Entity capabilities: memory'
         question: How much memory does the capability cache use?
         unit: bytes
         queries:
-          '{{instance}}': sum by (instance) (rookery_capabilities_cached_bytes)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_capabilities_cached_bytes)
 
 cluster:
   title: 'Rookery: cluster'
@@ -962,7 +1038,7 @@ cluster:
         thresholds: {warning: '< 1', critical: '< 0', alert: RookeryNoNodeToSpare}
         queries:
           # Only the leader knows it; the others report 0.
-          nodes: max(rookery_raft_failure_tolerance and on (instance) rookery_raft_state{state="leader"} == 1) or 0 * max(rookery_raft_members) - 1
+          nodes: max(rookery_raft_failure_tolerance and on (instance, pod) rookery_raft_state{state="leader"} == 1) or 0 * max(rookery_raft_members) - 1
       - title: Members
         question: How many voters and learners are there, including those that are down?
         unit: short
@@ -975,7 +1051,7 @@ cluster:
         kind: stat
         thresholds: {critical: '<= 0'}
         queries:
-          '{{instance}}': rookery_raft_leader_id
+          '{{pod}} {{instance}}': rookery_raft_leader_id
       - title: Nodes declared dead
         question: How many nodes were declared dead in the selected time range?
         unit: short
@@ -1000,36 +1076,36 @@ cluster:
         question: Which Raft role does each node have?
         unit: short
         queries:
-          '{{instance}} {{state}}': rookery_raft_state == 1
+          '{{pod}} {{instance}} {{state}}': rookery_raft_state == 1
       - title: Lease
         question: Does each node hold a lease from a quorum? 0 means no, and the node stops serving.
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryNodeCutOff}
         queries:
-          '{{instance}}': rookery_cluster_lease_held
+          '{{pod}} {{instance}}': rookery_cluster_lease_held
       - title: Unreachable nodes
         question: Which peers can each node not reach?
         unit: short
         thresholds: {warning: '>= 1', alert: RookeryPeerDown}
         queries:
-          '{{instance}} to {{peer}}': rookery_cluster_peer_state{state="down"} == 1
+          '{{pod}} {{instance}} to {{peer}}': rookery_cluster_peer_state{state="down"} == 1
     Between nodes:
       - title: Round-trip time
         question: What is the round-trip time to each peer?
         unit: s
         queries:
-          '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_peer_rtt_seconds)
+          '{{pod}} {{instance}} to {{peer}}': max by (instance, pod, peer) (rookery_cluster_peer_rtt_seconds)
       - title: Probe time (p99)
         question: What is the round-trip time of probes over the stanza forwarding path?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_cluster_probe_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_cluster_probe_duration_seconds_bucket[$__rate_interval])))
       - title: Lost probes
         question: What fraction of the probes between two nodes times out?
         unit: percentunit
         thresholds: {warning: '> 0.1', alert: RookeryProbesLost}
         queries:
-          '{{instance}} to {{peer}}': sum by (instance, peer) (rate(rookery_cluster_probes_total{result="lost"}[$__rate_interval])) / sum by (instance, peer) (rate(rookery_cluster_probes_total[$__rate_interval]))
+          '{{pod}} {{instance}} to {{peer}}': sum by (instance, pod, peer) (rate(rookery_cluster_probes_total{result="lost"}[$__rate_interval])) / sum by (instance, pod, peer) (rate(rookery_cluster_probes_total[$__rate_interval]))
       - title: Clock offset
         question: What is the clock skew between nodes?
         unit: s
@@ -1040,7 +1116,7 @@ cluster:
         question: How many RPCs fail, by peer?
         unit: ops
         queries:
-          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_rpc_peer_failures_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{peer}}': sum by (instance, pod, peer) (rate(rookery_cluster_rpc_peer_failures_total[$__rate_interval]))
       - title: RPC time (p99)
         question: How long do RPCs to peers take, by method?
         unit: s
@@ -1055,45 +1131,45 @@ cluster:
         question: How many stanzas are forwarded between nodes?
         unit: ops
         queries:
-          '{{instance}} {{direction}}': sum by (instance, direction) (rate(rookery_cluster_forwarded_stanzas_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{direction}}': sum by (instance, pod, direction) (rate(rookery_cluster_forwarded_stanzas_total[$__rate_interval]))
       - title: 'Forward queue: stanzas'
         question: How many stanzas are queued for each peer?
         unit: short
         queries:
-          '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_stanzas)
+          '{{pod}} {{instance}} to {{peer}}': max by (instance, pod, peer) (rookery_cluster_forward_queue_stanzas)
       - title: 'Forward queue: oldest'
         question: How old is the oldest stanza queued for each peer?
         unit: s
         thresholds: {warning: '> 5', alert: RookeryPeerMessagesLate}
         queries:
-          '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_oldest_seconds)
+          '{{pod}} {{instance}} to {{peer}}': max by (instance, pod, peer) (rookery_cluster_forward_queue_oldest_seconds)
       - title: 'Forward queue: memory'
         question: How much memory do the stanzas queued for each peer use?
         unit: bytes
         queries:
-          '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_bytes)
+          '{{pod}} {{instance}} to {{peer}}': max by (instance, pod, peer) (rookery_cluster_forward_queue_bytes)
       - title: Backpressure
         question: How often is a stanza refused because the queue for a peer is full?
         unit: ops
         thresholds: {warning: '> 0'}
         queries:
-          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_backpressure_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{peer}}': sum by (instance, pod, peer) (rate(rookery_cluster_backpressure_total[$__rate_interval]))
       - title: Undecodable peer messages
         question: How many messages from peers could not be decoded? Must be 0.
         unit: ops
         thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
-          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_undecodable_messages_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{peer}}': sum by (instance, pod, peer) (rate(rookery_cluster_undecodable_messages_total[$__rate_interval]))
       - title: New forwarding streams
         question: How often is a forwarding stream to a peer opened?
         unit: ops
         queries:
-          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_forward_connections_total[$__rate_interval]))
+          '{{pod}} {{instance}} {{peer}}': sum by (instance, pod, peer) (rate(rookery_cluster_forward_connections_total[$__rate_interval]))
       - title: Duplicate room messages
         question: How many duplicate room messages are dropped after a node failure?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_session_repeated_messages_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_session_repeated_messages_total[$__rate_interval]))
       - title: Stale routes
         question: How are stanzas handled whose recipient has moved to another node?
         unit: ops
@@ -1110,33 +1186,33 @@ cluster:
         unit: s
         thresholds: {warning: '> 0.5'}
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_proposal_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_raft_proposal_duration_seconds_bucket[$__rate_interval])))
       - title: Append time (p99)
         question: How long does it take to append to the Raft log on disk?
         unit: s
         thresholds: {warning: '> 0.1'}
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_append_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_raft_append_duration_seconds_bucket[$__rate_interval])))
       - title: Apply time (p99)
         question: How long does it take to apply a Raft log entry?
         unit: s
         queries:
-          '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_apply_duration_seconds_bucket[$__rate_interval])))
+          '{{pod}} {{instance}}': histogram_quantile(0.99, sum by (instance, pod, le) (rate(rookery_raft_apply_duration_seconds_bucket[$__rate_interval])))
       - title: Proposal retries
         question: How many proposals are retried for lack of a response?
         unit: ops
         queries:
-          '{{instance}}': sum by (instance) (rate(rookery_raft_proposal_retries_total[$__rate_interval]))
+          '{{pod}} {{instance}}': sum by (instance, pod) (rate(rookery_raft_proposal_retries_total[$__rate_interval]))
       - title: Log index
         question: What are the last and the applied log index on each node?
         unit: none
         queries:
-          '{{instance}} {{pointer}}': rookery_raft_log_index{pointer=~"last|applied"}
+          '{{pod}} {{instance}} {{pointer}}': rookery_raft_log_index{pointer=~"last|applied"}
       - title: Term
         question: What is the current Raft term? Each election increments it.
         unit: none
         queries:
-          '{{instance}}': rookery_raft_term
+          '{{pod}} {{instance}}': rookery_raft_term
       - title: Heartbeat age
         question: How long ago did a quorum, and each peer, last acknowledge the leader?
         unit: s
@@ -1158,17 +1234,17 @@ cluster:
         question: How much disk space does the Raft log use?
         unit: bytes
         queries:
-          '{{instance}}': rookery_raft_log_bytes
+          '{{pod}} {{instance}}': rookery_raft_log_bytes
       - title: Snapshot size
         question: How large is the newest snapshot?
         unit: bytes
         queries:
-          '{{instance}}': rookery_raft_snapshot_bytes
+          '{{pod}} {{instance}}': rookery_raft_snapshot_bytes
       - title: Snapshot age
         question: How old is the newest snapshot?
         unit: s
         queries:
-          '{{instance}}': time() - (rookery_raft_snapshot_timestamp_seconds > 0)
+          '{{pod}} {{instance}}': time() - (rookery_raft_snapshot_timestamp_seconds > 0)
       - title: Snapshot time (p99)
         question: How long do snapshots take?
         unit: s
@@ -1183,13 +1259,13 @@ cluster:
         question: How much memory does the routing table use?
         unit: bytes
         queries:
-          '{{instance}}': rookery_routing_table_bytes
+          '{{pod}} {{instance}}': rookery_routing_table_bytes
     Scaling:
       - title: Sessions by node
         question: Is the load even?
         unit: short
         queries:
-          '{{instance}}': sum by (instance) (rookery_sessions)
+          '{{pod}} {{instance}}': sum by (instance, pod) (rookery_sessions)
       - title: Automatic rebalancing
         question: How many nodes are in each state?
         unit: short
@@ -1205,7 +1281,7 @@ cluster:
         question: How many sessions does a draining node still have?
         unit: short
         queries:
-          '{{instance}} {{phase}}': rookery_drain_sessions
+          '{{pod}} {{instance}} {{phase}}': rookery_drain_sessions
       - title: Drained sessions
         question: How many sessions are drained per second, by outcome?
         unit: ops
@@ -1220,9 +1296,9 @@ cluster:
         question: How long until the node closes the sessions that have not moved?
         unit: s
         queries:
-          '{{instance}}': (rookery_drain_deadline_timestamp_seconds > 0) - time()
+          '{{pod}} {{instance}}': (rookery_drain_deadline_timestamp_seconds > 0) - time()
       - title: Drain's wait for the store
         question: For what share of the time does the store hold up a drain?
         unit: percentunit
         queries:
-          '{{instance}}': rate(rookery_drain_store_wait_seconds_sum[$__rate_interval])
+          '{{pod}} {{instance}}': rate(rookery_drain_store_wait_seconds_sum[$__rate_interval])

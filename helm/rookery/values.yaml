@@ -437,6 +437,19 @@ metrics:
     # -- ConfigMap annotations, such as the Grafana folder.
     annotations: {}
 
+# A pod that uses the server as a client would, for the [availability alerts](../../docs/operations/on-call.md#the-probe).
+probe:
+  # -- Run the probe. With `metrics.podMonitor`, Prometheus scrapes it.
+  enabled: false
+  # -- A Secret whose key `accounts` lists two accounts, one `JID PASSWORD` per line. Use others than in `tests.accountsSecret`.
+  accountsSecret: ""
+  # -- The public client address, as `HOST:PORT`. Defaults to the first account's domain.
+  server: ""
+  # -- Key of the CA certificate in the TLS Secret, such as `ca.crt`, if the CA is private.
+  caKey: ""
+  # -- Further arguments of `rookery check probe`, such as `--skip=upload`.
+  args: []
+
 # `helm test` checks the configuration and the metrics, logs in, and sends messages between the pods.
 tests:
   # -- A Secret whose key `accounts` lists two accounts, one `JID PASSWORD` per line. `rookery user import` creates them from

@@ -16,8 +16,8 @@ shutil.copytree(SOURCE, CONNECTED)
 (CONNECTED / "templates/_installed-statefulset.tpl").write_text(
     '{{- define "rookery.installedStatefulSet" }}{{ toJson .Values.global.installed }}{{ end }}'
 )
-lookups = CONNECTED / "templates/_lookup.tpl"
-lookups.write_text(lookups.read_text().replace('lookup "apps/v1" "StatefulSet" .Release.Namespace ""', "true"))
+sizes = CONNECTED / "templates/_autoscaling.tpl"
+sizes.write_text(sizes.read_text().replace('lookup "apps/v1" "StatefulSet" .Release.Namespace ""', "true"))
 
 ON = "--set=autoscaling.enabled=true"
 

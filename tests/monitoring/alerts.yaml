@@ -470,3 +470,33 @@ RookeryVersionsDiffer:
   silent:  # two standalone servers
     'rookery_build_info{version="1.0.0",instance="a"}': 1x1500
     'rookery_build_info{version="1.1.0",instance="b"}': 1x1500
+
+RookeryServiceDegraded critical:
+  after: 10m
+  fires:
+    'rookery_service_degraded_timestamp_seconds{service="uploads",cause="writes"}': 0 0 60x8
+  silent:  # one burst of failures on an idle node
+    'rookery_service_degraded_timestamp_seconds{service="uploads",cause="writes"}': 0+0x7 420x2
+
+RookeryServiceDegraded warning:
+  after: 10m
+  fires:
+    'rookery_service_degraded_timestamp_seconds{service="push",cause="service"}': 0 0 60x8
+  silent:
+    'rookery_service_degraded_timestamp_seconds{service="push",cause="service"}': 0 60x3 0+0x5
+
+RookeryProbeFailing:
+  after: 10m
+  fires:  # one of three nodes refuses logins
+    'rookery_probe_steps_total{step="login",result="ok"}': 0+2x10
+    'rookery_probe_steps_total{step="login",result="failed"}': 0+2x10
+  silent:  # a rolling restart
+    'rookery_probe_steps_total{step="login",result="ok"}': 0+4x10
+    'rookery_probe_steps_total{step="login",result="failed"}': 0+1x10
+
+RookeryProbeMissing:
+  after: 30m
+  fires:
+    'rookery_probe_last_round_timestamp_seconds': 0+60x10
+  silent:
+    'rookery_probe_last_round_timestamp_seconds': 0+60x30

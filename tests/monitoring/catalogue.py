@@ -11,6 +11,7 @@ from pykit.programs import rookery
 ROOT = Path(__file__).resolve().parents[2]
 #: Labels that Prometheus gives to everything that it scrapes, or that its configuration adds.
 TARGET_LABELS = {"namespace", "job", "instance", "pod"}
+STEPS = ["login", "message", "room", "upload"]
 
 
 @dataclass
@@ -30,7 +31,12 @@ class Catalogue:
         self.others = {"up": Metric("gauge", {}), "ALERTS": Metric("gauge", alerts),
                        # Recorded by the chart, or by the operator.
                        "job:rookery_nodes:expected": Metric("gauge", {}),
-                       "job:rookery_backup_max_age:seconds": Metric("gauge", {})}
+                       "job:rookery_backup_max_age:seconds": Metric("gauge", {}),
+                       # Exported by `rookery check probe`.
+                       "rookery_probe_success": Metric("gauge", {"step": STEPS}),
+                       "rookery_probe_steps_total": Metric("counter", {"step": STEPS, "result": ["ok", "failed"]}),
+                       "rookery_probe_duration_seconds_bucket": Metric("counter", {"step": STEPS, "le": []}),
+                       "rookery_probe_last_round_timestamp_seconds": Metric("gauge", {})}
 
     def add(self, name: str, labels: set[str]) -> None:
         """Adds what a recording rule makes."""

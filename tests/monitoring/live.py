@@ -11,7 +11,7 @@ import yaml
 from pykit.postgres import Postgres
 from pykit.processes import is_listening, wait_for
 from pykit.rookery import DEFAULT_PORTS, LOCALHOST, Cluster, Rookery
-from pykit.server import Server
+from pykit.server import PASSWORD, Server
 from sources import RULES
 
 CLUSTER = 3
@@ -29,6 +29,24 @@ def talk(server: Rookery) -> None:
                "chat", "--rate", "100")
 
 
+class Probe(Server):
+    """`rookery check probe`, with a round every second."""
+
+    ACCOUNTS = ("probe1@localhost", "probe2@localhost")
+
+    def __init__(self, server: Rookery, address: str, *options: str):
+        super().__init__()
+        server.add_accounts(self.ACCOUNTS)
+        accounts = self.write("accounts", "".join(f"{jid} {PASSWORD}\n" for jid in self.ACCOUNTS))
+        self.arguments = [server.binary, "check", "probe", address, "--accounts", accounts, "--ca", server.development_ca, *options]
+
+    def command_line(self) -> list:
+        return [*self.arguments, "--interval=1", "--timeout=4", f"--listen=127.0.0.1:{self.ports['http']}"]
+
+    def is_ready(self) -> bool:
+        return is_listening(self.ports["http"])
+
+
 class Prometheus(Server):
     moment: float | None = None
 
@@ -44,20 +62,24 @@ class Prometheus(Server):
             raise Failed(f"{urllib.parse.unquote_plus(path)}: {body.decode()}")
         return json.loads(body)["data"]
 
-    def watch(self, jobs: dict[str, list[Rookery]]) -> None:
-        """Starts Prometheus for these servers."""
+    def watch(self, jobs: dict[str, list[Rookery]], probes: dict[str, Probe], rules=RULES, backup_ages: dict[str, int] = {}) -> None:
+        """Starts Prometheus for these servers and their probes."""
         self.servers = [server for servers in jobs.values() for server in servers]
         declared = self.directory / "expected.yaml"
         expected = [{"record": "job:rookery_nodes:expected", "expr": f"vector({len(servers)})", "labels": {"job": job}}
                     for job, servers in jobs.items()]
-        expected += [{"record": "job:rookery_backup_max_age:seconds", "expr": "vector(129600)", "labels": {"job": job}} for job in jobs]
+        expected += [{"record": "job:rookery_backup_max_age:seconds", "expr": f"vector({backup_ages.get(job, 129600)})", "labels": {"job": job}}
+                     for job in jobs]
         declared.write_text(yaml.safe_dump({"groups": [{"name": "expected", "rules": expected}]}))
         settings = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(path) for path in (*RULES, declared)],
+            "rule_files": [str(path) for path in (*rules, declared)],
             "scrape_configs": [{"job_name": job, "static_configs": [{"targets": [server.address("ops") for server in servers]}]}
                                for job, servers in jobs.items()],
         }
+        settings["scrape_configs"] += [{"job_name": f"{job}-probe", "static_configs": [{"targets": [f"127.0.0.1:{probe.ports['http']}"]}],
+                                        "metric_relabel_configs": [{"target_label": "job", "replacement": job}]}
+                                       for job, probe in probes.items()]
         self.write("prometheus.yaml", yaml.safe_dump(settings))
         self.start()
         wait_for(lambda: len(self.ask("up == 1")) >= len(self.servers), "Prometheus to reach all servers")
@@ -103,9 +125,9 @@ def server(more: str) -> Rookery:
     return Rookery(config=LOCALHOST + more, listeners=DEFAULT_PORTS)
 
 
-def cluster(postgres: Postgres) -> Cluster:
+def cluster(postgres: Postgres, more: str = "") -> Cluster:
     """Nodes that share a PostgreSQL, and the development certificate of the first."""
-    first, *others = nodes = [server("[shutdown]\ngrace_seconds = 0") for _ in range(CLUSTER)]
+    first, *others = nodes = [server(more + "[shutdown]\ngrace_seconds = 0") for _ in range(CLUSTER)]
     for node in others:
         node.override({"tls.certificate": first.data / "tls/certificate.pem", "tls.key": first.data / "tls/key.pem"})
     return Cluster(nodes, postgres.rookery_settings())

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the alert rules, dashboards and runbooks."""
+"""Tests the alert rules, dashboards and runbooks, and the commands of the on-call page."""
 
 import sys
 from pathlib import Path
@@ -16,7 +16,7 @@ SUITE = Suite(
     programs=["helm", "prometheus", "promtool"],
     checks=[postgres_directory],
     jobs=2,
-    slow_classes=["test_live.Live"],
+    slow_classes=["test_game_day.GameDay", "test_game_day.DailyLife", "test_on_call.OnCall", "test_live.Live"],
 )
 
 if __name__ == "__main__":

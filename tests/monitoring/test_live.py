@@ -3,9 +3,10 @@
 import math
 import unittest
 
-from live import Prometheus, cluster, server, talk
+from live import Probe, Prometheus, cluster, server, talk
 from promql import Expression
 from pykit.postgres import Postgres
+from pykit.processes import wait_for
 from sources import catalogue, in_dashboards, in_documents, in_rules, rules
 
 COMPONENT = '[[component]]\nname = "irc.example.org"\nsecret = "only for this test"\n'
@@ -24,9 +25,11 @@ class Live(unittest.TestCase):
         nodes = cls.enterClassContext(cluster(cls.enterClassContext(Postgres()))).nodes
         cls.setup = Prometheus()
         cls.addClassCleanup(cls.setup.close)
-        cls.setup.watch({"alone": [alone], "cluster": nodes})
+        probe = cls.enterClassContext(Probe(alone, alone.address("c2s")))
+        cls.setup.watch({"alone": [alone], "cluster": nodes}, {"alone": probe})
         talk(alone)
         talk(nodes[0])
+        wait_for(lambda: cls.setup.ask('ALERTS{alertname="RookeryServiceDegraded"}'), "the absent component to count as a fault")
         cls.setup.freeze()
 
     def test_all_rules_and_documents_get_an_answer(self):
@@ -70,7 +73,8 @@ class Live(unittest.TestCase):
     def test_only_the_absent_component_has_an_alert_pending(self):
         # Most alerts wait for minutes, so they could not fire during this test.
         pending = self.setup.ask(f'ALERTS{{alertstate="pending",alertname!~"{NEED_A_FAST_MACHINE}"}}')
-        self.assertEqual({(each["metric"]["alertname"], each["metric"]["job"]) for each in pending}, {("RookeryComponentAway", "alone")})
+        self.assertEqual({(each["metric"]["alertname"], each["metric"]["job"]) for each in pending},
+                         {("RookeryComponentAway", "alone"), ("RookeryServiceDegraded", "alone")})
 
 
 if __name__ == "__main__":

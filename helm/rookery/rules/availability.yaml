@@ -76,3 +76,43 @@ groups:
           summary: A node is crash looping
           description: '{{ or $labels.pod $labels.instance }} restarted at least {{ $value }} times in 30 minutes.'
           runbook_url: https://runbooks.example.com/rookery/RookeryCrashLooping.md
+      # A fault outlasts its last failure by a little over two minutes. Backups have their own alert, which knows the chart's schedule.
+      - alert: RookeryServiceDegraded
+        expr: min by (namespace, job, service, cause) (rookery_service_degraded_timestamp_seconds{service=~"handshakes|logins|messages|rooms|uploads"} > 0)
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: A service fails for users
+          description: 'The service {{ $labels.service }} of {{ $labels.job }} is degraded since {{ $value | humanizeTimestamp }}: {{ $labels.cause }}.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryServiceDegraded.md
+      - alert: RookeryServiceDegraded
+        expr: min by (namespace, job, service, cause) (rookery_service_degraded_timestamp_seconds{service=~"federation|push|webhooks|directories|components"} > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A service fails for users
+          description: 'The service {{ $labels.service }} of {{ $labels.job }} is degraded since {{ $value | humanizeTimestamp }}: {{ $labels.cause }}.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryServiceDegraded.md
+      # A rolling restart fails at most one round for each node.
+      - alert: RookeryProbeFailing
+        expr: |
+          sum by (namespace, job, step) (rate(rookery_probe_steps_total{result="failed"}[3m]))
+            / sum by (namespace, job, step) (rate(rookery_probe_steps_total[3m]))
+          > 0.25
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: The probe cannot use the server as a client
+          description: 'The step {{ $labels.step }} of the probe of {{ $labels.job }} fails in {{ $value | humanizePercentage }} of its rounds.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryProbeFailing.md
+      - alert: RookeryProbeMissing
+        expr: time() - (max by (namespace, job) (max_over_time(rookery_probe_last_round_timestamp_seconds[6h])) > 0) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: The probe has stopped reporting
+          description: 'The probe of {{ $labels.job }} has reported no round for {{ $value | humanizeDuration }}.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryProbeMissing.md

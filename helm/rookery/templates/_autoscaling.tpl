@@ -6,11 +6,18 @@ true
 {{- end -}}
 
 {{/* Whether the pods run or will run a server that refuses the settings of 0.3.0: "true" or empty. */}}
-{{- define "rookery.predatesRebalancing" -}}
+{{- define "rookery.predatesVersion03" -}}
 {{- $installed := include "rookery.installedStatefulSet" . | fromJson -}}
 {{- $image := (dig "spec" "template" "spec" "containers" (list dict) $installed | first).image | default "" -}}
 {{- $versions := list .Values.image.tag (splitList ":" $image | last) (dig "metadata" "labels" "app.kubernetes.io/version" "" $installed) -}}
 {{- if regexMatch `(^| )v?0\.[12]\.` (join " " $versions) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Whether Helm can see the cluster: "true" or empty. A list is an object even if it has no items. */}}
+{{- define "rookery.seesCluster" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
 true
 {{- end -}}
 {{- end -}}

@@ -93,7 +93,7 @@ tls:
 cluster:
   listen: {{ printf "%s:7280" $address | quote }}
   peers: ["{{ include "rookery.name" . }}-nodes:7280"]
-  {{- if and .Values.autoscaling.enabled (not (include "rookery.predatesRebalancing" .)) }}
+  {{- if and .Values.autoscaling.enabled (not (include "rookery.predatesVersion03" .)) }}
   auto_rebalance: true
   {{- end }}
   {{- if include "rookery.clusterTlsSecret" . }}
@@ -131,6 +131,10 @@ store:
     tls: {ca: {{ printf "/etc/rookery/redis/%s" .caKey | quote }}}
     {{- end }}
     {{- end }}
+{{- end }}
+{{- $maxAge := include "rookery.backupMaxAge" . | int }}
+{{- if and (not (has $maxAge (list 0 129600))) (not (include "rookery.predatesVersion03" .)) }}
+backup: {max_age_seconds: {{ $maxAge }}}
 {{- end }}
 {{- if (.Values.webhooks).existingSecret }}
 webhooks: {secret_file: /etc/rookery/webhooks/secret}

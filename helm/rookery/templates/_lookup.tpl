@@ -4,10 +4,3 @@
 true
 {{- end -}}
 {{- end -}}
-
-{{/* Whether Helm can see the cluster: "true" or empty. A list is an object even if it has no items. */}}
-{{- define "rookery.seesCluster" -}}
-{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
-true
-{{- end -}}
-{{- end -}}

@@ -35,6 +35,7 @@ metrics:
   prometheusRule: {enabled: true}
   dashboards: {enabled: true, annotations: {grafana_folder: Chat}}
 tests: {accountsSecret: test-accounts, caKey: ca.crt}
+probe: {enabled: true, accountsSecret: probe-accounts, caKey: ca.crt}
 extraEnv: [{name: ROOKERY_FEATURES_EXTERNAL_SERVICES_SECRET, valueFrom: {secretKeyRef: {name: coturn, key: secret}}}]
 extraVolumes: [{name: components, secret: {secretName: components}}]
 extraVolumeMounts: [{name: components, mountPath: /run/secrets/components}]

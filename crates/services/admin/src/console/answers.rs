@@ -105,7 +105,7 @@ fn readable(name: &str, value: &Value, now: u64) -> Markup {
             (_, Value::Number(number)) if name.contains("bytes") => span title={ (number) " bytes" } { (format::bytes(number.as_f64().unwrap_or_default())) },
             (_, Value::Number(number)) if number.is_u64() && name.ends_with('s') => (format::grouped(number)),
             (_, Value::Object(fields)) => dl { @for (name, value) in fields { dt { (label(name)) } dd { (readable(name, value, now)) } } },
-            ("id", Value::String(text)) => code.id title=(text) { (text) },
+            ("id" | "archive_id", Value::String(text)) => code.id title=(text) { (text) },
             ("url" | "uri" | "token" | "secret", Value::String(text)) => code.copy { (text) },
             _ => (to_text(value)),
         }

@@ -25,7 +25,7 @@ pub(super) async fn page(cx: &ConsoleContext<'_>) -> AdminResult<View> {
     let (top, order) = (top?, cx.request.text("by").unwrap_or("stanzas"));
     let content = html! {
         (answers::notices(&top))
-        p { "Counted since " (answers::value(cx, &top, "since")) "." }
+        p { "The counted period began " (answers::value(cx, &top, "since")) "." }
         @for (title, name) in TABLES { (card(title, &html! {}, &answers::table(cx, "top", name, top.rows(name)))) }
         (limits)
     };
