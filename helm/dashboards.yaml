@@ -89,6 +89,7 @@ overview:
       - title: Degraded services
         question: Which services fail for users, why, and on how many nodes?
         unit: short
+        thresholds: {warning: '> 0', critical: '> 0', alert: RookeryServiceDegraded}
         queries:
           '{{service}}: {{cause}}': sum by (service, cause) (rookery_service_degraded) > 0
       - title: Probe
@@ -97,6 +98,20 @@ overview:
         whole_job: true
         queries:
           '{{step}}': min by (step) (rookery_probe_success)
+      - title: Probe failures
+        question: What fraction of each step's attempts has failed in three minutes?
+        unit: percentunit
+        whole_job: true
+        thresholds: {critical: '> 0.25', alert: RookeryProbeFailing}
+        queries:
+          '{{step}}': sum by (step) (increase(rookery_probe_steps_total{result="failed"}[3m])) / sum by (step) (increase(rookery_probe_steps_total[3m]))
+      - title: Age of the probe's last round
+        question: How long ago did the probe last report?
+        unit: s
+        whole_job: true
+        thresholds: {warning: '> 900', alert: RookeryProbeMissing}
+        queries:
+          age: time() - max(rookery_probe_last_round_timestamp_seconds > 0)
       - title: Probe time (p90)
         question: How long does each step of the probe take?
         unit: s
@@ -1271,6 +1286,12 @@ cluster:
         unit: short
         queries:
           '{{state}}': sum by (state) (rookery_rebalance_state)
+      - title: Sessions moved for balance
+        question: How many sessions have yet to move, and how many moves per second succeed?
+        unit: short
+        queries:
+          to move: sum(rookery_rebalance_sessions)
+          '{{outcome}}': sum by (outcome) (rate(rookery_rebalance_sessions_total[$__rate_interval]))
       - title: Intended nodes
         question: How many nodes should the cluster have, according to its leader?
         unit: short

@@ -15,6 +15,7 @@ mod login;
 mod route;
 mod stanza;
 mod stream;
+mod traffic;
 mod xml;
 
 use std::process::ExitCode;
@@ -62,6 +63,7 @@ const CASES: [BenchmarkCase; 23] = [
     case("serialise: an error for a message", || {
         stanza::refuse(samples::MESSAGE)
     }),
+    case("rank: a message of a new sender", traffic::message),
     case("login: a SCRAM-SHA-1 exchange", login::scram),
 ];
 
