@@ -51,7 +51,8 @@ class Prometheus(Server):
     moment: float | None = None
 
     def command_line(self) -> list[str]:
-        return ["prometheus", "--config.file=prometheus.yaml", f"--web.listen-address=127.0.0.1:{self.ports['http']}"]
+        return ["prometheus", "--config.file=prometheus.yaml", "--storage.tsdb.path=data",
+                f"--web.listen-address=127.0.0.1:{self.ports['http']}"]
 
     def is_ready(self) -> bool:
         return is_listening(self.ports["http"]) and self.request("http", "GET", "/-/ready").status == 200

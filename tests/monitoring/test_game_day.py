@@ -1,4 +1,4 @@
-"""Each outage that users notice is named by the health, and fires an alert whose runbook has its cause. Daily life fires none."""
+"""The health names each outage that users notice, and an alert with its runbook fires. Daily life fires none."""
 
 import contextlib
 import json
