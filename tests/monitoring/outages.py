@@ -73,6 +73,15 @@ class UntrustedCertificate(Outage):
         shutil.copy(untrusted.certificate, self.node.data / "tls/certificate.pem")
 
 
+class CertificateOfAnotherDomain(Outage):
+    service, cause = "handshakes", "certificate_invalid"
+
+    def begin(self) -> None:
+        other = Authority(self.node.directory).issue("other.example")
+        shutil.copy(other.key, self.node.data / "tls/key.pem")
+        shutil.copy(other.certificate, self.node.data / "tls/certificate.pem")
+
+
 class NoMemory(Outage):
     service, cause = "handshakes", "at_capacity"
 
@@ -200,6 +209,11 @@ class PushServiceFails(Outage):
         answer_requests(self.service_stream, "error")
 
 
+class PushServiceIsSilent(PushServiceFails):
+    def use(self) -> None:
+        pass
+
+
 class WebhookDown(Outage):
     service, cause = "webhooks", "events"
 
@@ -276,6 +290,7 @@ def repeat(action: Callable[[], None], is_over: Callable[[], bool]) -> None:
 
 OUTAGES = [
     UntrustedCertificate,
+    CertificateOfAnotherDomain,
     NoMemory,
     FullGateway,
     OldPasswordBehindGateway,
@@ -287,6 +302,7 @@ OUTAGES = [
     ResolverDown,
     ComponentAway,
     PushServiceFails,
+    PushServiceIsSilent,
     WebhookDown,
     CheckServiceDown,
     DirectoryDown,

@@ -1,5 +1,6 @@
 """`top`, the limits of senders, traces and look-ups of messages, on three nodes with PostgreSQL."""
 
+import contextlib
 import json
 import ssl
 import time
@@ -21,7 +22,9 @@ SHOP = "shop.example"
 class OnCall(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(cluster(cls.enterClassContext(Postgres()), COMPONENT))
+        cls.cluster = cls.enterClassContext(
+            cluster(cls.enterClassContext(Postgres()), "privacy_lists = true\n" + COMPONENT)
+        )
         cls.nodes = cls.cluster.nodes
         cls.cluster.wait_for_voters()
         cls.nodes[0].ctl("host", "add", SHOP)
@@ -113,9 +116,10 @@ class OnCall(unittest.TestCase):
 
     def test_a_tenant_limits_only_its_own_accounts_and_keeps_the_providers_limits(self):
         own, other = self.account(SHOP), self.account()
-        limit = lambda sender: self.as_tenant("support", "limit_sender", {"sender": sender, "stanzas_per_second": 99})[
-            0
-        ]  # noqa: E731
+
+        def limit(sender):
+            return self.as_tenant("support", "limit_sender", {"sender": sender, "stanzas_per_second": 99})[0]
+
         self.assertEqual(
             [limit(it) for it in (own, other, "127.0.0.1", "remote.example", SHOP)], [200, 403, 403, 403, 403]
         )
@@ -147,7 +151,9 @@ class OnCall(unittest.TestCase):
 
         def expect(identifier, *fates, account=bob):
             own = lambda: [it["fate"] for it in rows(account) if it["id"] == identifier and it["fate"]]  # noqa: E731
-            wait_for(lambda: own()[: len(fates)] == list(fates), f"the fates {fates}")
+            with contextlib.suppress(AssertionError):
+                wait_for(lambda: own()[: len(fates)] == list(fates))
+            self.assertEqual(own()[: len(fates)], list(fates), rows(account))
 
         phone = self.log_in(1, bob, ResumableClient)
         phone.set(f"<block xmlns='urn:xmpp:blocking'><item jid='{spammer.jid}'/></block>")
@@ -157,6 +163,11 @@ class OnCall(unittest.TestCase):
         expect(blocked, "refused", account=spammer.jid)
         self.assertIn("the block list of the recipient", [it["reason"] for it in rows()])
         self.assertNotIn("block", json.dumps(rows(spammer.jid)))
+        deny = f"<item type='jid' value='{alice.jid}' action='deny' order='1'/>"
+        phone.set(f"<query xmlns='jabber:iq:privacy'><list name='quiet'>{deny}</list></query>")
+        phone.set("<query xmlns='jabber:iq:privacy'><active name='quiet'/></query>")
+        expect(alice.message(bob, "secret"), "filtered", "refused")
+        phone.set("<query xmlns='jabber:iq:privacy'><active/></query>")
         live = alice.message(bob, "secret")
         expect(live, "unconfirmed")
         phone.receive("message", "secret")

@@ -1,5 +1,6 @@
 //! Evaluates the services' states every second, with the faults that need no attempt to be known.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use rookery_web::{NodeHealth, NodeLifecycleState};
 
 use crate::context::NodeContext;
 use crate::error::NodeError;
+use crate::hosts::host_names;
 use crate::identity::StoreWatch;
 use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
@@ -33,6 +35,8 @@ struct ServiceWatch {
     stores: OpenedStores,
     store_watch: StoreWatch,
     certificates: Arc<CertificateStore>,
+    /// The hosts of the file that have had a valid certificate.
+    certified: BTreeSet<String>,
     components: ComponentRegistry,
     cluster: Option<Arc<ClusterNode>>,
 }
@@ -45,7 +49,7 @@ impl NodeContext {
         certificates: &Arc<CertificateStore>,
         cluster: Option<Arc<ClusterNode>>,
     ) -> Result<(), NodeError> {
-        let watch = ServiceWatch {
+        let mut watch = ServiceWatch {
             services: ServiceHealth::of(&self.registry),
             traffic: TrafficMeter::of(&self.registry),
             node: self.health.clone(),
@@ -55,6 +59,7 @@ impl NodeContext {
             stores: stores.clone(),
             store_watch: store_watch.clone(),
             certificates: Arc::clone(certificates),
+            certified: BTreeSet::new(),
             components: self.components.clone(),
             cluster,
         };
@@ -72,14 +77,14 @@ impl NodeContext {
 }
 
 impl ServiceWatch {
-    fn tick(&self) {
+    fn tick(&mut self) {
         let now = self.clock.unix_millis();
         let store = self.stores.health().err().map(|it| it.to_string());
         for (fault, error) in [
             (Fault::LoginStore, store.clone()),
             (Fault::MessageStore, store.clone()),
             (Fault::RoomStore, store),
-            (Fault::CertificateExpired, self.expired_certificates(now)),
+            (Fault::CertificateInvalid, self.invalid_certificate()),
             (Fault::Component, self.absent_components()),
             (Fault::Backup, self.old_backup(now)),
         ] {
@@ -93,10 +98,19 @@ impl ServiceWatch {
         self.traffic.tick(now);
     }
 
-    fn expired_certificates(&self, now: u64) -> Option<String> {
-        let all = self.certificates.certificates().into_iter();
-        let expired = all.filter(|it| u64::try_from(it.not_after).unwrap_or(0) <= now / 1000);
-        list(expired.map(|it| format!("[{}]", it.table)))
+    /// A further host that has never had a valid certificate may be meant for browsers behind a proxy.
+    fn invalid_certificate(&mut self) -> Option<String> {
+        let mut first_problem = None;
+        for (index, host) in host_names(&self.settings.get()).into_iter().enumerate() {
+            match self.certificates.status(&host).problems.into_iter().next() {
+                None => drop(self.certified.insert(host)),
+                Some(problem) if index == 0 || self.certified.contains(&host) => {
+                    first_problem = first_problem.or(Some(format!("{host}: {problem}")))
+                }
+                Some(_) => {}
+            }
+        }
+        first_problem
     }
 
     fn absent_components(&self) -> Option<String> {

@@ -69,16 +69,22 @@ impl S2sMetrics {
     ) {
         let outcome = failure.map_or(S2sConnectOutcome::Open, |it| it.0);
         self.attempts.of(S2sDirection::Out, outcome).increment();
+        // The subdomains of one server fail together.
+        let is_name = domain.parse::<std::net::IpAddr>().is_err();
+        let parent = domain.rmatch_indices('.').nth(1).filter(|_| is_name);
+        let server = parent
+            .and_then(|(at, _)| domain.get(at + 1..))
+            .unwrap_or(domain);
         match failure {
             Some((S2sConnectOutcome::Dns, error)) => {
                 return self
                     .dns
-                    .failed_for(domain, format_args!("{domain}: {error}"));
+                    .failed_for(server, format_args!("{domain}: {error}"));
             }
             Some((S2sConnectOutcome::NotFound, _)) => {}
             Some((_, error)) if self.connections.of(S2sDirection::Out).get() == 0 => self
                 .unreachable
-                .failed_for(domain, format_args!("{domain}: {error}")),
+                .failed_for(server, format_args!("{domain}: {error}")),
             // An open stream shows that the fault is the other server's.
             _ => self.unreachable.succeeded(),
         }

@@ -162,17 +162,32 @@ impl StanzaTraces {
     }
 
     /// Records the stanzas that a session has got for its client.
-    pub fn record_deliveries(&self, session: &Jid, batch: &[SessionDelivery], now: u64) {
+    pub fn record_deliveries(
+        &self,
+        session: &Jid,
+        batch: &[SessionDelivery],
+        is_connected: bool,
+        now: u64,
+    ) {
         self.with_trace(session, now, |trace| {
             for SessionDelivery {
                 stanza, recovery, ..
             } in batch
             {
                 let row = recovery.row();
-                let fate = row.map_or(MessageFate::Delivered, |_| MessageFate::Unconfirmed);
+                let (fate, reason) = match (is_connected, row) {
+                    (true, None) => (MessageFate::Delivered, ""),
+                    (true, Some(_)) => (MessageFate::Unconfirmed, ""),
+                    (false, _) => (
+                        MessageFate::Unconfirmed,
+                        "the client was disconnected at that time",
+                    ),
+                };
                 trace.push(TracedStanza {
                     row,
-                    fate: is_message(stanza).then_some(fate),
+                    // An error has the id of the message that failed, which must not look delivered.
+                    fate: (is_message(stanza) && !stanza.is_error()).then_some(fate),
+                    reason: reason.to_owned(),
                     ..TracedStanza::new(session, false, stanza, now)
                 });
             }

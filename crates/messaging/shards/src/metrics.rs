@@ -7,8 +7,8 @@ use rookery_extension::VirtualHosts;
 use rookery_stanza::BareJid;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, DynamicLabelMetric, Gauge, GaugeFamily, Histogram,
-    MaxGauge, MetricRegistry, label,
+    Counter, CounterFamily, CounterFamily2, DynamicLabelMetric, Fault, FaultMonitor, Gauge,
+    GaugeFamily, Histogram, MaxGauge, MetricRegistry, label,
 };
 
 const SESSIONS_HELP: &str = "Sessions with a bound resource. `inactive`: the client has declared itself \
@@ -159,6 +159,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) backlogged: Gauge,
     pub(crate) untaken_notifications: Gauge,
     pub(crate) abandoned_notifications: Counter,
+    push_service: FaultMonitor,
     /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
     pub(crate) routed: CounterFamily2<StanzaKind, RoutingOutcome>,
@@ -198,6 +199,7 @@ impl RouterMetrics {
 sessions, users_online,
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", MAILBOX_MESSAGES_HELP),
+            push_service: FaultMonitor::of(registry, Fault::PushService),
             untaken_notifications: registry.gauge("push_waiting_notifications", "Push notifications that their services have not taken yet."),
             abandoned_notifications: registry.counter("push_abandoned_notifications_total", "Push notifications that were given up before their services had taken them."),
             backlogged: registry.gauge("sessions_backlogged", "Sessions whose one-to-one messages wait in the account's log for a slow or sleeping client."),
@@ -244,6 +246,13 @@ longest_queue: registry
     /// Adjusts the number of a host's accounts that have a session.
     pub(crate) fn online(&self, host: &str, change: i64) {
         self.users_online.of(host).get(()).add(change);
+    }
+
+    /// Counts push notifications that an account has given up.
+    pub(crate) fn count_abandoned(&self, account: &BareJid, count: usize) {
+        self.abandoned_notifications.add(count as u64);
+        self.push_service
+            .failed_for(account, "notifications are given up without an answer");
     }
 
     /// Counts an accepted message.

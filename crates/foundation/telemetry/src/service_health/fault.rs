@@ -59,7 +59,7 @@ macro_rules! faults {
 
 faults! {
     CertificateRejected = Handshakes, "certificate_rejected", "clients reject the certificate";
-    CertificateExpired = Handshakes, "certificate_expired", "a certificate has expired";
+    CertificateInvalid = Handshakes, "certificate_invalid", "a certificate is not valid for its host";
     AtCapacity = Handshakes, "at_capacity", "the node refuses connections at one of its limits";
     AddressLimit = Handshakes, "address_limit", "an address that several users share is at a connection limit";
     LoginStore = Logins, "store", "the store fails";

@@ -437,10 +437,9 @@ impl Account {
         match plan {
             ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::SendCarbons => {
                 if self.wants_carbons() {
-                    let message = &own(self);
-                    let (side, out) = (SenderOrRecipient::Sender, step.next_effects());
+                    let (message, out) = (&own(self), step.next_effects());
                     let source = MessageToCarbonCopy { message, recovery };
-                    self.send_carbons(source, treatment, side, &[], out);
+                    self.send_carbons(source, treatment, SenderOrRecipient::Sender, &[], out);
                 }
                 if let ActionAfterLogAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);

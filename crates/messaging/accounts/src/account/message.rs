@@ -65,6 +65,16 @@ impl Account {
             MessageRecipients::Bounce => {
                 if kind == MessageType::Groupchat {
                     self.note_room_message(&stanza, cx);
+                } else if cx.env.traces.is_active()
+                    && (kind == MessageType::Chat || stanza.to.as_ref().is_some_and(Jid::is_bare))
+                {
+                    // Only a filter for single sessions makes such a message bounce.
+                    step.next_effects().trace(
+                        &stanza,
+                        rookery_delivery::MessageFate::Filtered,
+                        "a privacy list of the recipient",
+                        cx,
+                    );
                 }
                 step.next_effects()
                     .bounce(stanza, Condition::ServiceUnavailable);

@@ -18,18 +18,19 @@ impl Authenticator {
         self.inner.shared_addresses.contains(address)
     }
 
-    /// Refuses the login if its IP address has had too many failed logins.
+    /// Refuses the login if its IP address has had too many failed logins. `message` is the client's latest.
     pub(super) fn check_address_not_blocked(
         &self,
         login: &SaslLogin,
         mechanism: SaslMechanism,
+        message: &[u8],
     ) -> Result<(), LoginFailure> {
         let now = self.inner.clock.now();
         if !self.failures().is_blocked(login.origin().address, now) {
             return Ok(());
         }
         let address = login.origin().address;
-        if self.is_shared_address(address) {
+        if self.inner.shared_addresses.is_bystander(address, message) {
             self.inner.metrics.blocked.failed(address.to_canonical());
         }
         Err(LoginFailure {

@@ -312,7 +312,8 @@ impl Authenticator {
                 drop(login.take_tasks());
                 login.set_sasl2_options(wishes);
                 let mechanism = require_offered_mechanism(login, &mechanism)?;
-                self.check_address_not_blocked(login, mechanism)?;
+                let message = initial.as_ref().map_or(&[][..], |it| it);
+                self.check_address_not_blocked(login, mechanism, message)?;
                 self.refuse_if_suspended(login, mechanism)?;
                 let entropy = SaslEntropy::random().map_err(|_| LoginFailure::internal())?;
                 login.set_exchange(Some(SaslExchange::new(mechanism, entropy)));
@@ -324,7 +325,7 @@ impl Authenticator {
             LoginRequest::Response(message) => {
                 let message = Zeroizing::new(message);
                 if let Some(mechanism) = login.mechanism() {
-                    self.check_address_not_blocked(login, mechanism)?;
+                    self.check_address_not_blocked(login, mechanism, &message)?;
                 }
                 Ok(login.with_exchange(|exchange, context| exchange.receive(context, &message)))
             }

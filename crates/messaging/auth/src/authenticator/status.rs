@@ -95,7 +95,11 @@ impl Authenticator {
         let mechanism = login.mechanism().or(refusal.mechanism);
         self.count(login, mechanism, refusal.result);
         if refusal.may_be_a_guess {
-            self.remember_failure(login.origin().address);
+            let address = login.origin().address;
+            self.remember_failure(address);
+            self.inner
+                .shared_addresses
+                .record_failure(address, login.claimed().account.as_ref());
         }
         let host = || BareJid::from_prepared(login.host());
         let account = login.claimed().account.clone().unwrap_or_else(host);

@@ -3,7 +3,7 @@
 use rookery_delivery::{MessageFate, Sender, SessionDelivery, Usage};
 use rookery_stanza::{Jid, Stanza, StanzaError, StanzaType, StoredMessageId};
 
-use super::SessionActor;
+use super::{SessionActor, SessionConnectionState};
 
 impl SessionActor {
     pub(super) fn observe_input(&self, stanzas: &[Stanza]) {
@@ -26,7 +26,8 @@ impl SessionActor {
         if (errors > 0 || traces.is_active())
             && let Some(key) = self.session.key()
         {
-            traces.record_deliveries(&key.jid, batch, shared.clock.unix_millis());
+            let is_connected = matches!(self.attachment, SessionConnectionState::Connected(_));
+            traces.record_deliveries(&key.jid, batch, is_connected, shared.clock.unix_millis());
             if errors > 0 {
                 let sender = Sender::Client(key.jid.bare(), shared.registry.address(&key.jid));
                 shared

@@ -31,10 +31,8 @@ impl WorkerLocalAccounts {
                 self.sessions
                     .deliver(account, session, delivery, permit, todo);
             }
-            AccountEffect::Online(online) => {
-                let change = if online { 1 } else { -1 };
-                self.metrics.online(account.domain(), change);
-            }
+            AccountEffect::Online(true) => self.metrics.online(account.domain(), 1),
+            AccountEffect::Online(false) => self.metrics.online(account.domain(), -1),
             AccountEffect::Bound(session, bound) => {
                 self.bound(Some(account), session, bound, permit);
             }
@@ -51,6 +49,7 @@ impl WorkerLocalAccounts {
             AccountEffect::End(reason) => self.ending.push((account.clone(), reason)),
             AccountEffect::StartRoomsTimer => self.start_rooms_timer(account),
             AccountEffect::Reload => self.mark_stale(account),
+            AccountEffect::NotificationsAbandoned(it) => self.metrics.count_abandoned(account, it),
             AccountEffect::Trace(traced) => self.trace(account, *traced),
             AccountEffect::Expire(session) => {
                 self.sessions.expire(account, session, self.clock.now());

@@ -23,7 +23,7 @@ const ALLOWED: [(&str, &str); 6] = [
         "user_exists list_users search_users show_user list_sessions list_failed_logins list_rooms show_room \
          list_room_options list_reserved_names list_invitations show_motd show_host show_host_usage \
          list_devices list_user_rooms list_groups list_group_members list_room_followers show_last_logout \
-         count_offline_messages",
+         count_offline_messages top list_sender_limits",
     ),
     (
         "support",
@@ -31,7 +31,7 @@ const ALLOWED: [(&str, &str); 6] = [
          list_blocked block unblock show_vcard set_vcard show_private_xml set_private_xml set_affiliation \
          erase_messages kick_occupant configure_room list_files delete_file revoke_invitation create_reset_link \
          list_pubsub_nodes delete_pubsub_node log_out remove_device add_group_members remove_group_members \
-         add_room_subscribers remove_room_subscriber",
+         add_room_subscribers remove_room_subscriber find_messages limit_sender block_sender release_sender",
     ),
     (
         "",
@@ -40,7 +40,7 @@ const ALLOWED: [(&str, &str); 6] = [
          post_to_room add_host configure_host set_host_certificate remove_host \
          suspend_host resume_host set_host_quotas set_host_webhook delete_host_webhook export_host \
          create_token list_tokens revoke_token export_room export_pubsub set_group delete_group check_login link_user \
-         check_password set_host_scram",
+         check_password set_host_scram list_audit_entries",
     ),
 ];
 
@@ -201,7 +201,7 @@ async fn the_audit_log_names_the_caller_and_no_content() {
 /// Tries every operation on addresses of `example.org`, with the token for `localhost`.
 async fn assert_other_host_is_closed(server: &Server) {
     for (name, is_post, fields) in operations(server).await {
-        let scope = ["jid", "from", "host", "users"]
+        let scope = ["jid", "from", "host", "users", "sender"]
             .into_iter()
             .find(|it| fields.iter().any(|field| field == it));
         for address in [

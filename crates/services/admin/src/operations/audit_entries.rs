@@ -44,6 +44,9 @@ impl Operation for ListAuditEntries {
         .command("audit", "");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<AuditEntries> {
+        if let Some(host) = &self.host {
+            cx.host(&host.0)?;
+        }
         let limit = self.limit.count();
         let NodeRows {
             rows: mut entries,

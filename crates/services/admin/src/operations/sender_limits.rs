@@ -20,7 +20,8 @@ type Hours = Bounded<8760, DEFAULT_HOURS>;
 
 /// Limit the stanzas per second that each node reads from an account, a host, a client address or a remote domain.
 ///
-/// The sender's further stanzas wait in its connections; none is lost. A new limit replaces the sender's current one.
+/// The sender's further stanzas wait in its connections, and are lost with those unless it uses stream management.
+/// A new limit replaces the sender's current one.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LimitSender {
@@ -155,6 +156,9 @@ impl Operation for ListSenderLimits {
         .command("sender", "list");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<SenderLimitList> {
+        if let Some(host) = &self.host {
+            cx.host(&host.0)?;
+        }
         let mut limits = cx.host_control()?.sender_limits();
         limits.retain(|it| {
             !it.has_expired(cx.now()) && self.host.as_ref().is_none_or(|host| domain(it) == host.0)
@@ -206,12 +210,17 @@ pub(super) async fn forget(cx: &OperationContext<'_>, account: &BareJid) -> Admi
 }
 
 fn parse(sender: &str) -> AdminResult<String> {
-    match sender.parse::<IpAddr>() {
-        Ok(address) => Ok(client_network(address).to_string()),
-        Err(_) => Ok(BareJid::parse(sender)
-            .map_err(|error| AdminError::invalid_value("sender", error))?
-            .to_string()),
+    if let Ok(address) = sender.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Ok(client_network(address).to_string());
     }
+    if sender.contains('/') || sender.chars().all(|it| it.is_ascii_digit() || it == '.') {
+        return Err(AdminError::invalid(
+            "sender",
+            "must be an account, a domain or one IP address",
+        ));
+    }
+    let jid = BareJid::parse(sender).map_err(|error| AdminError::invalid_value("sender", error))?;
+    Ok(jid.to_string())
 }
 
 fn domain(limit: &SenderLimit) -> &str {

@@ -93,10 +93,8 @@ impl StanzaDispatcher {
                 self.metrics.count_lost(MessageLossReason::Decode);
             }
             AccountEffect::ArchiveCopyLost(_) => self.metrics.archive_copies_lost.increment(),
-            AccountEffect::NotificationsAbandoned(count) => {
-                self.metrics.abandoned_notifications.add(count as u64);
-            }
             AccountEffect::Deliver(..)
+            | AccountEffect::NotificationsAbandoned(_)
             | AccountEffect::Bound(..)
             | AccountEffect::Close(..)
             | AccountEffect::Online(_)
