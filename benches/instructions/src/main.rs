@@ -27,7 +27,7 @@ struct BenchmarkCase {
     prepare: fn() -> Box<dyn FnMut()>,
 }
 
-const CASES: [BenchmarkCase; 23] = [
+const CASES: [BenchmarkCase; 24] = [
     case("scan: a message", || xml::scan(samples::MESSAGE)),
     case("scan: presence", || xml::scan(samples::PRESENCE)),
     case("scan: a request", || xml::scan(samples::REQUEST)),

@@ -17,11 +17,14 @@ pub(crate) fn message() -> Box<dyn FnMut()> {
     };
     let senders: Vec<_> = (0..10_000).map(sender).collect();
     let (message, mut next) = ([stanza::read(samples::MESSAGE)], 0);
-    Box::new(move || {
+    let mut send = move || {
         next = (next + 1) % senders.len();
         meter.record(senders[next].clone(), Usage::of(&message));
         if next % 100 == 0 {
             meter.tick(1);
         }
-    })
+    };
+    // The tables have their full size by then.
+    (0..10_000).for_each(|_| send());
+    Box::new(send)
 }

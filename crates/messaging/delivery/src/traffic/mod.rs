@@ -283,15 +283,13 @@ impl TrafficMeter {
         for (sender, usage) in pending {
             match sender {
                 Sender::Client(account, address) => {
-                    if !hosts.contains_key(account.domain()) {
+                    let (host, all, of_accounts) = if let Some(it) = hosts.get_mut(account.domain())
+                    {
+                        it
+                    } else {
                         let host = Arc::<str>::from(account.domain());
-                        hosts.insert(
-                            Arc::clone(&host),
-                            (host, Usage::default(), Usage::default()),
-                        );
-                    }
-                    let Some((host, all, of_accounts)) = hosts.get_mut(account.domain()) else {
-                        continue;
+                        let empty = (Arc::clone(&host), Usage::default(), Usage::default());
+                        hosts.entry(host).or_insert(empty)
                     };
                     *all += usage;
                     if let Some(address) = address {

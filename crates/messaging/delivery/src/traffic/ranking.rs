@@ -11,49 +11,70 @@ use super::Usage;
 const KEPT: usize = 256;
 /// Maximum senders in a table.
 const MAX_SENDERS: usize = 8 * KEPT;
+/// Once a table has been full, it takes in one of this many records of light, unknown senders.
+const SAMPLE: u64 = 16;
 
-/// The usage of the heaviest senders. No count is too high. One is too low by what its sender did before it was forgotten.
+/// The usage of the heaviest senders. No count is too high. One is too low by what its sender did while it was unknown.
 #[derive(Debug)]
-pub(super) struct Ranking<K>(HashMap<K, Usage>);
+pub(super) struct Ranking<K> {
+    senders: HashMap<K, Usage>,
+    /// By each measure, the count of the first sender outside the top at the last pruning.
+    cuts: Option<[u64; 4]>,
+    /// A Weyl sequence: unlike a counter, it does not keep missing a sender with a steady rate.
+    lottery: u64,
+}
 
 impl<K> Default for Ranking<K> {
     fn default() -> Self {
-        Self(HashMap::default())
+        Self {
+            senders: HashMap::default(),
+            cuts: None,
+            lottery: 0,
+        }
     }
 }
 
 impl<K: Hash + Eq> Ranking<K> {
     pub(super) fn add(&mut self, sender: K, usage: Usage) {
-        if self.0.len() >= MAX_SENDERS {
+        if let Some(total) = self.senders.get_mut(&sender) {
+            return *total += usage;
+        }
+        if self.cuts.is_some_and(|cuts| !exceeds(usage, cuts)) {
+            self.lottery = self.lottery.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            if self.lottery > u64::MAX / SAMPLE {
+                return;
+            }
+        }
+        if self.senders.len() >= MAX_SENDERS {
             self.prune();
         }
-        *self.0.entry(sender).or_default() += usage;
+        self.senders.insert(sender, usage);
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, Usage)> {
-        self.0.iter().map(|(sender, usage)| (sender, *usage))
+        self.senders.iter().map(|(sender, usage)| (sender, *usage))
     }
 
     pub(super) fn forget(&mut self, is_meant: impl Fn(&K) -> bool) {
-        self.0.retain(|sender, _| !is_meant(sender));
+        self.senders.retain(|sender, _| !is_meant(sender));
     }
 
     /// Keeps the senders that exceed the first one outside the top, by any measure.
     fn prune(&mut self) {
-        let mut all: Vec<_> = self.0.values().map(|it| it.measures()).collect();
-        let cuts: [u64; 4] = std::array::from_fn(|measure| {
-            let key = |it: &[u64; 4]| Reverse(it.get(measure).copied());
-            key(all.select_nth_unstable_by_key(KEPT, key).1)
-                .0
-                .unwrap_or(0)
+        let measures = self.senders.values().map(|it| it.measures());
+        let cuts = std::array::from_fn(|measure| {
+            let counts = measures.clone().filter_map(|it| it.get(measure).copied());
+            let mut counts: Vec<_> = counts.map(Reverse).collect();
+            counts.select_nth_unstable(KEPT).1.0
         });
-        self.0.retain(|_, it| {
-            it.measures()
-                .into_iter()
-                .zip(cuts)
-                .any(|(count, cut)| count > cut)
-        });
+        self.senders.retain(|_, it| exceeds(*it, cuts));
+        self.cuts = Some(cuts);
     }
+}
+
+fn exceeds(usage: Usage, cuts: [u64; 4]) -> bool {
+    let mut pairs = usage.measures().into_iter().zip(cuts);
+    pairs.any(|(count, cut)| count > cut)
 }
 
 #[cfg(test)]
@@ -73,6 +94,9 @@ mod tests {
             if round % 100 == 0 {
                 ranking.add(1, light(0));
             }
+            if round > 50_000 && round % 16 == 0 {
+                ranking.add(4, light(0));
+            }
             if round == 5 {
                 ranking.add(
                     2,
@@ -89,9 +113,10 @@ mod tests {
                     },
                 );
             }
-            assert!(ranking.0.len() <= MAX_SENDERS);
+            assert!(ranking.senders.len() <= MAX_SENDERS);
         }
-        let of = |sender| ranking.0[&sender];
+        let of = |sender| ranking.senders[&sender];
         assert_eq!((of(1).stanzas, of(2).errors, of(3).bytes), (2000, 1, 9000));
+        assert!((9300..9375).contains(&of(4).stanzas), "a late sender");
     }
 }
