@@ -54,6 +54,11 @@ impl Operation for ListAuditEntries {
         } = cx.on_all_nodes(self).await?;
         entries.sort_by_key(|it| std::cmp::Reverse(it.time));
         entries.truncate(limit);
+        if cx.caller.host.is_some() {
+            // A forbidden request may name an address of another host.
+            let forbidden = entries.iter_mut().filter(|it| it.outcome == "forbidden");
+            forbidden.for_each(|it| it.subject.clear());
+        }
         Ok(AuditEntries {
             entries,
             missing_nodes,
