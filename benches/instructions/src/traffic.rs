@@ -16,10 +16,13 @@ pub(crate) fn message() -> Box<dyn FnMut()> {
         Sender::Client(account, Some(Ipv4Addr::from_bits(it).into()))
     };
     let senders: Vec<_> = (0..10_000).map(sender).collect();
-    let (message, mut next) = ([stanza::read(samples::MESSAGE)], 0);
+    let message = [stanza::read(samples::MESSAGE)];
+    let mut next = 0;
     let mut send = move || {
         next = (next + 1) % senders.len();
-        meter.record(senders[next].clone(), Usage::of(&message));
+        if let Some(sender) = senders.get(next) {
+            meter.record(sender.clone(), Usage::of(&message));
+        }
         if next % 100 == 0 {
             meter.tick(1);
         }

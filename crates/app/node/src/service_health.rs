@@ -105,7 +105,7 @@ impl ServiceWatch {
             match self.certificates.status(&host).problems.into_iter().next() {
                 None => drop(self.certified.insert(host)),
                 Some(problem) if index == 0 || self.certified.contains(&host) => {
-                    first_problem = first_problem.or(Some(format!("{host}: {problem}")))
+                    first_problem = first_problem.or(Some(format!("{host}: {problem}")));
                 }
                 Some(_) => {}
             }

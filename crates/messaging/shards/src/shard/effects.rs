@@ -74,7 +74,7 @@ impl WorkerLocalAccounts {
                 self.dispatcher.send(effect, departure.as_ref().or(permit));
             }
             AccountEffect::FanOut { .. } | AccountEffect::Probe { .. } => {
-                self.broadcast(account, effect, permit)
+                self.broadcast(account, effect, permit);
             }
             other => self.dispatcher.send(other, permit),
         }
