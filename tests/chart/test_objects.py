@@ -65,6 +65,13 @@ class Objects(unittest.TestCase):
                 ]
                 selectors += [network_policy(objects)["spec"]["podSelector"]["matchLabels"]]
                 selectors += [it["labelSelector"]["matchLabels"] for it in spec["topologySpreadConstraints"]]
+                for probe in of_kind(objects, "Deployment"):
+                    own = probe["spec"]["template"]["metadata"]["labels"].items()
+                    self.assertLessEqual(probe["spec"]["selector"]["matchLabels"].items(), own)
+                    # Only the probe's PodMonitor selects its pod, and it selects no server.
+                    (monitor,) = [it for it in selectors if it.items() <= own]
+                    self.assertFalse(monitor.items() <= labels)
+                    selectors.remove(monitor)
                 for selector in selectors:
                     self.assertTrue(selector and selector.items() <= labels, selector)
 
