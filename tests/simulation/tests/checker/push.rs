@@ -126,33 +126,26 @@ impl Checker {
             };
             // After a failure, a notification's answer may be lost, or its message may come again to a new actor.
             let began = self.pushes.began.get(&account).filter(|it| **it >= first);
-            let has_crashed = |key: &BareJid| {
+            let is_resent = |(room, _): &(BareJid, _)| {
                 self.faults
-                    .excuse_by_crash_of(Breach::PushRepeated, key, Some(first))
-            };
-            let is_resent = || match &room {
-                Some((room, _)) => {
-                    has_crashed(room)
-                        || self
-                            .faults
-                            .excuse(Breach::PushRepeated, &[room.as_str()], Some(first))
-                }
-                None => self
-                    .messages
-                    .get(&number)
-                    .is_some_and(|it| has_crashed(&it.from.bare())),
-            };
-            let is_allowed = has_crashed(&account)
-                || self.pushes.is_new_again(&account, number, first)
-                    && self
+                    .excuse(Breach::PushRepeated, &[room.as_str()], Some(first))
+                    || self
                         .faults
-                        .count(Excuse::UnconfirmedAgain(Breach::PushRepeated))
-                || began.is_some() && is_resent()
-                || self
-                    .faults
-                    .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
-                || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
-                    && self.faults.count(Excuse::Move(Breach::PushRepeated));
+                        .excuse_by_crash_of(Breach::PushRepeated, room, Some(first))
+            };
+            let is_allowed =
+                self.faults
+                    .excuse_by_crash_of(Breach::PushRepeated, &account, Some(first))
+                    || self.pushes.is_new_again(&account, number, first)
+                        && self
+                            .faults
+                            .count(Excuse::UnconfirmedAgain(Breach::PushRepeated))
+                    || began.is_some() && room.as_ref().is_some_and(is_resent)
+                    || self
+                        .faults
+                        .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
+                    || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
+                        && self.faults.count(Excuse::Move(Breach::PushRepeated));
             self.require(is_allowed, || {
                 format!("device {device} of {account} gets two pushes for message {number}")
             });
@@ -165,15 +158,17 @@ impl Checker {
             .iter()
             .filter(|it| it.room_position().is_none())
             .max();
-        let row = |it: &DeviceMessage| self.ids.get(&(it.0.clone(), it.2));
         let requested = self.pushes.requests.iter().flatten().map(|it| &it.0);
-        for named in requested.filter(|it| it.0 == *account && row(it) <= newest) {
-            // Like one that is taken, the notification stands for the earlier messages too.
-            let covered = self.pushes.untaken.extract_if(.., |it| {
-                (&it.0, it.1) == (account, named.1) && row(it).is_some() && row(it) <= row(named)
-            });
-            self.pushes.covered.extend(covered);
-        }
+        let is_passed = |it: &&DeviceMessage| {
+            it.0 == *account
+                && self
+                    .ids
+                    .get(&(it.0.clone(), it.2))
+                    .is_some_and(|it| Some(it) <= newest)
+        };
+        self.pushes
+            .covered
+            .extend(requested.filter(is_passed).cloned());
     }
 
     /// Records that an account's actor starts. Returns whether it has run before.
