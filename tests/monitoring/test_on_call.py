@@ -200,7 +200,7 @@ class OnCall(unittest.TestCase):
 
         expected = [
             (sent, "sent", None),
-            *((it, "received", "delivered") for it in delivered),
+            *((it, "received", "archived") for it in delivered),
             *((it, "received", "waiting") for it in waiting),
         ]
         wait_for(lambda: set(find()) == set(expected), "all messages, with their confirmations")

@@ -53,8 +53,8 @@ pub(super) struct FoundMessage {
     direction: String,
     peer: String,
     id: Option<String>,
-    /// For a received message: `waiting` until a client confirms it, and then `delivered`. One that has expired or
-    /// exceeded the offline limit also ceases to wait.
+    /// For a received message: `waiting` for a client's confirmation, or else `archived`. The store does not record
+    /// whether a client has confirmed an archived message, or whether that has expired or exceeded the offline limit.
     delivery: Option<String>,
     /// The sessions that a waiting message was routed to; none if the account was offline.
     resources: Vec<String>,
@@ -154,7 +154,7 @@ impl FindMessages {
         let delivery = if row.purpose.is_owed() {
             "waiting"
         } else {
-            "delivered"
+            "archived"
         };
         let found = FoundMessage {
             time: Timestamp(row.received),
