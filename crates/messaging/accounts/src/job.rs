@@ -16,8 +16,8 @@ use rookery_storage::{
 use tokio::sync::watch;
 
 use crate::account::{
-    Account, AccountStoreOperation, BADGE, DIRECTED, EffectsAwaitingStoreWrite, MessageLogSummary,
-    PAGE_ROWS, StoreJobResults, UnackedMessageSummary,
+    Account, AccountStoreOperation, DIRECTED, EffectsAwaitingStoreWrite, MessageLogSummary,
+    PAGE_ROWS, PUSH_PROGRESS, StoreJobResults, UnackedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
 
@@ -223,7 +223,7 @@ pub async fn open_account(
 ) -> Result<(OpenForWritingResult, UnackedMessageSummary), StoreError> {
     let own = [
         removal::REMOVED_CONTACT_KIND,
-        BADGE,
+        PUSH_PROGRESS,
         DIRECTED,
         RoomServices::KIND,
         rookery_storage::access::KIND,

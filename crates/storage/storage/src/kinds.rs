@@ -40,7 +40,7 @@ pub const ALL: &[&str] = &[
     "pubsub_item",
     "pubsub_node",
     "push",
-    "push_badge",
+    "push_progress",
     "removed_contact",
     "room_position",
     "room_service",

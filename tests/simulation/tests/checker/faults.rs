@@ -54,10 +54,6 @@ pub(crate) enum Excuse {
     Crash(Breach),
     /// The crashed node had the account's actor or one of its sessions.
     OwnCrash(Breach),
-    /// A client has fetched the message from a new actor, and has not confirmed it.
-    UnconfirmedAgain(Breach),
-    /// The account's actor has just started.
-    Move(Breach),
 }
 
 #[derive(Debug, Default)]

@@ -325,7 +325,6 @@ impl Checker {
             return self.handed_to_ended(to, delivery);
         };
         let account = session.jid.bare();
-        self.pushes.handed(&account, stanza);
         if !session.is_bound() {
             hazards.push(Hazard::HandedWhileBinding);
         }
@@ -452,7 +451,6 @@ impl Checker {
     pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   {client} has {rows:?}"));
         self.confirms_positions(client, rows);
-        self.cancel_pushes(&client.bare(), rows);
         self.read
             .extend(rows.iter().map(|row| (client.bare(), *row)));
         let rows = rows.iter().map(|row| (client.clone(), *row));

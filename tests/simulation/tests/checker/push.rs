@@ -9,7 +9,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use tokio::time::Instant;
 
-use super::{Breach, Checker, Excuse};
+use super::{Breach, Checker};
 use crate::disk::Disk;
 use crate::inspect;
 
@@ -22,8 +22,8 @@ type DeviceMessage = (BareJid, u64, u64);
 /// A message in a notification, with its room and its id there.
 type NamedMessage = (DeviceMessage, Option<(BareJid, StoredMessageId)>);
 
-/// How long after its start an account's actor may wait for the state of the previous one.
-const MOVE_TIME: Duration = Duration::from_secs(2);
+/// How long after its start an account's actor may get a message again that a crash has left unsettled.
+const RESEND_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedPushes {
@@ -33,8 +33,6 @@ pub(super) struct TrackedPushes {
     covered: BTreeSet<DeviceMessage>,
     /// When the service took a notification that named the message.
     taken: BTreeMap<NamedMessage, Instant>,
-    /// When a session of an account was last given a message.
-    handed: BTreeMap<(BareJid, u64), Instant>,
     /// When each account's actor last started.
     began: BTreeMap<BareJid, Instant>,
 }
@@ -48,21 +46,6 @@ impl TrackedPushes {
     pub(super) fn stored(&mut self, account: &BareJid, number: u64) {
         self.untaken
             .insert((account.clone(), WakeableDevice::ANY.key, number));
-    }
-
-    pub(super) fn handed(&mut self, account: &BareJid, stanza: &Stanza) {
-        if let Some(number) = number_of(stanza) {
-            self.handed
-                .insert((account.clone(), number), Instant::now());
-        }
-    }
-
-    /// Whether a session has got the message after its notification, and the account was unloaded in between.
-    fn is_new_again(&self, account: &BareJid, number: u64, since: Instant) -> bool {
-        let handed = self.handed.get(&(account.clone(), number));
-        [handed, self.began.get(account)]
-            .iter()
-            .all(|it| *it >= Some(&since))
     }
 }
 
@@ -136,39 +119,16 @@ impl Checker {
             let is_allowed =
                 self.faults
                     .excuse_by_crash_of(Breach::PushRepeated, &account, Some(first))
-                    || self.pushes.is_new_again(&account, number, first)
-                        && self
-                            .faults
-                            .count(Excuse::UnconfirmedAgain(Breach::PushRepeated))
                     || began.is_some() && room.as_ref().is_some_and(is_resent)
                     || self
                         .faults
                         .excuse(Breach::PushRepeated, &[account.as_str()], Some(first))
-                    || began.is_some_and(|it| it.elapsed() < MOVE_TIME)
-                        && self.faults.count(Excuse::Move(Breach::PushRepeated));
+                    || began.is_some_and(|it| it.elapsed() < RESEND_TIME)
+                        && self.faults.excuse_by_crash(Breach::PushRepeated, number);
             self.require(is_allowed, || {
                 format!("device {device} of {account} gets two pushes for message {number}")
             });
         }
-    }
-
-    /// Records that the user is active on a client, which ends the notifications that have yet to be repeated.
-    pub(super) fn cancel_pushes(&mut self, account: &BareJid, confirmed: &[StoredMessageId]) {
-        let newest = confirmed
-            .iter()
-            .filter(|it| it.room_position().is_none())
-            .max();
-        let requested = self.pushes.requests.iter().flatten().map(|it| &it.0);
-        let is_passed = |it: &&DeviceMessage| {
-            it.0 == *account
-                && self
-                    .ids
-                    .get(&(it.0.clone(), it.2))
-                    .is_some_and(|it| Some(it) <= newest)
-        };
-        self.pushes
-            .covered
-            .extend(requested.filter(is_passed).cloned());
     }
 
     /// Records that an account's actor starts. Returns whether it has run before.

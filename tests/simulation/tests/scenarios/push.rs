@@ -279,3 +279,58 @@ fn a_session_expires_after_many_notifications() {
         sim.end_round().await;
     });
 }
+
+#[test]
+fn a_woken_phone_fetches_its_messages_and_confirms_none() {
+    // The positions are in the handover after the short sleep, and in the store after the long one.
+    for (setup, sleep) in [(CLUSTER, 1), (CLUSTER, 200), (ONE_NODE, 200)] {
+        run_scenario(setup, async |sim| {
+            let phone = sim.log_in("nurse/one", 0).await;
+            let romeo = sim.log_in("romeo/one", 0).await;
+            sim.log_out(phone);
+            sim.settle(Duration::from_secs(1)).await;
+            sim.send_to(romeo, &sim.jid(phone).bare().to_jid(), false);
+            sim.settle(Duration::from_secs(sleep)).await;
+            let node = sim.random_below(setup.nodes);
+            sim.stall_events((node + 1) % setup.nodes, Duration::from_secs(2));
+            sim.set_acks(phone, AckPolicy::Withheld);
+            sim.log_in_without_joining(phone, node);
+            sim.until_online(phone).await;
+            sim.settle(Duration::from_millis(200)).await;
+            sim.cut(phone);
+            sim.settle(Duration::from_secs(1)).await;
+        });
+    }
+}
+
+#[test]
+fn an_active_client_confirms_a_later_message_than_a_refused_notifications() {
+    run_scenario(ONE_NODE, async |sim| {
+        let desktop = sim.log_in("nurse/two", 0).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.set_priority(desktop, -1);
+        sim.settle(Duration::from_secs(1)).await;
+        sim.take_push_service_away(Duration::from_secs(5));
+        sim.send_to(romeo, &sim.jid(desktop).bare().to_jid(), false);
+        sim.settle(Duration::from_millis(500)).await;
+        sim.send_to(desktop, &sim.jid(romeo), false);
+        sim.send_to(romeo, &sim.jid(desktop), false);
+        sim.settle(Duration::from_secs(1)).await;
+    });
+}
+
+#[test]
+fn a_subscriber_leaves_the_room_while_a_message_is_on_its_way() {
+    run_scenario(ONE_NODE, async |sim| {
+        let phone = subscriber(sim).await;
+        sim.join_as_phone(phone).await;
+        sim.take_store_away(Duration::from_secs(2));
+        sim.send_to(phone, &sim.jid(phone), false);
+        sim.leave_as_phone(phone);
+        sim.log_out(phone);
+        sim.stay_offline(phone);
+        sim.run_for(100).await;
+        sim.owner_posts(0);
+        sim.end_round().await;
+    });
+}

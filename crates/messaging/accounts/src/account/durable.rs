@@ -60,7 +60,7 @@ impl Account {
             (AccountStoreOperation::Read(_), StoreOperationResult::Page(page)) => {
                 self.deliver_page(page, cx, step);
             }
-            (AccountStoreOperation::Read(_), _) => self.offline().page_failed(),
+            (AccountStoreOperation::Read(_), _) => self.offline().page_failed(cx.now),
             (AccountStoreOperation::AwaitConfirmations(id), _) => self.allow_move(id, step),
             (AccountStoreOperation::ReadRooms(_), StoreOperationResult::RoomPage(page)) => {
                 self.room_feeds().rooms_read(Some(&page), cx, step);

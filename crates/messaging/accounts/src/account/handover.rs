@@ -1,4 +1,4 @@
-//! An account's unfinished work: notifications that no service has taken, and records that the store has not.
+//! An account's unfinished work: notifications that no service has taken, and failed reads and writes of the store.
 //!
 //! The account repeats it at its deadlines. A home that closes passes it on to the next one in a *handover*, which is an
 //! IQ result, so that it cannot bounce and release 0.2.0 ignores it.
@@ -51,6 +51,7 @@ impl Account {
             .deadline()
             .into_iter()
             .chain(self.records.deadline())
+            .chain(self.owed.deadline())
             .min()
     }
 
@@ -60,6 +61,7 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         self.repeat_notifications(cx, step);
+        self.owed.deadline_passed(cx.now);
         if self.records.deadline().is_some_and(|it| it <= cx.now) {
             self.repeat_writes(step);
         }

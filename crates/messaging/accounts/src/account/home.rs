@@ -132,7 +132,7 @@ impl AccountActorState {
     ) {
         let waiting = self.queue.take().into_iter();
         let is_refused = |(input, _): &QueuedInput| {
-            input.may_be_refused()
+            input.may_be_refused() && !(input.is_headline() && self.account.is_loaded())
                 || matches!(input, AccountInput::Recall) && self.account.is_loaded()
         };
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);

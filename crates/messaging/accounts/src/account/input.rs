@@ -276,6 +276,11 @@ impl AccountInput {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 
+    /// Whether this input is a headline, such as a pubsub notification. It needs no store, and its refusal would reach nobody.
+    pub(crate) fn is_headline(&self) -> bool {
+        matches!(self, Self::Received(it, _) if it.kind == StanzaType::Message(MessageType::Headline))
+    }
+
     /// Whether this input may be refused with an error when the account's queue is full.
     ///
     /// An IQ reply may not, because its request gets no other (RFC 6120 §8.2.3). Nor may a bounced message, whose

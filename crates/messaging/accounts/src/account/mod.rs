@@ -96,7 +96,7 @@ pub(crate) use log_summary::MessageLogSummary;
 pub(crate) use offline::PAGE_ROWS;
 pub use offline::UnackedMessageSummary;
 pub use privileged_iq::PrivilegedIqKey;
-pub(crate) use push::BADGE;
+pub(crate) use push::PUSH_PROGRESS;
 pub use registration::decode_legacy_sessions;
 pub(crate) use store_requests::PendingMessageAppend;
 pub use store_results::StoreJobResults;
@@ -366,6 +366,7 @@ impl Account {
                 self.note_confirmed(session, &rows, cx);
                 self.rooms.confirm(session, &mut rows, step);
                 self.offline().confirmed(rows, step);
+                self.note_caught_up(session, cx);
             }
             AccountInput::Suspend(id) => self.prepare_move(id, step),
             AccountInput::RoomsTimerExpired => {

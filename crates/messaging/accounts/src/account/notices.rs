@@ -12,6 +12,10 @@ use super::session::AccountSession;
 use super::sessions::AccountSessions;
 use super::{Account, AccountInputContext};
 
+/// How long a message of an earlier home waits for that home's positions, which may show that its devices were notified. A node
+/// that is cut off for longer loses its lease.
+const HANDOVER_WAIT_MS: u64 = 10_000;
+
 /// The account's sessions, with the nickname that a room has named for the user.
 #[derive(Debug)]
 struct SessionsWithNick<'a>(&'a AccountSessions, Option<&'a str>);
@@ -129,17 +133,9 @@ impl Account {
             stanza, recovery, ..
         } in returned
         {
-            let is_joined = |it: &AccountSession| {
-                stanza
-                    .from
-                    .as_ref()
-                    .is_some_and(|room| it.nickname_in(room).is_some())
-            };
             if let Some(row) = recovery.row() {
                 self.note_stored(stanza, row, ended.is_none_or(|it| it.has(row)), cx);
-            } else if stanza.kind == StanzaType::Message(MessageType::Groupchat)
-                && ended.is_none_or(is_joined)
-            {
+            } else if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
                 self.add_notice(self.notice_for_phone(&without_delay(stanza), ended, cx), cx);
             }
         }
@@ -153,14 +149,26 @@ impl Account {
         is_owed: bool,
         cx: &AccountInputContext<'_>,
     ) {
-        if let Some(position) = id.room_position() {
-            let notice = Notice::of_room(&mucsub::content(message), self.rooms.nick(position.0));
-            self.add_notice(notice.map(|it| it.at(position)), cx);
-        } else if is_owed {
-            self.note_message(message, Some(id), cx);
-        } else if !self.push.may_be_seen(id) && !self.sessions.iter().any(|it| it.is_attended(cx)) {
-            self.add_notice(Notice::of_message(message, Some(id)), cx);
+        if !self.has_devices(cx) {
+            return;
         }
+        let (notice, predates_home) = if let Some((room, order)) = id.room_position() {
+            let notice = Notice::of_room(&mucsub::content(message), self.rooms.nick(room));
+            let notice = notice.map(|it| it.at((room, order)));
+            (notice, self.rooms.predates_home(room, order))
+        } else if is_owed
+            || !self.push.may_be_seen(id) && !self.sessions.iter().any(|it| it.is_attended(cx))
+        {
+            let notice = Notice::of_message(message, Some(id));
+            if is_owed {
+                self.unread.add(id, message, notice.is_some());
+            }
+            (notice, self.owed.predates_home(id))
+        } else {
+            return;
+        };
+        let held_until = (predates_home && !cx.is_only_home).then_some(cx.now + HANDOVER_WAIT_MS);
+        self.add_notice(notice.map(|it| it.held_until(held_until)), cx);
     }
 
     /// Whether an unstored message would qualify for offline storage, and has reached no client that the user is
@@ -198,6 +206,16 @@ impl Account {
             session.is_some_and(|it| it.is_attended(cx)),
             cx.now,
         );
+    }
+
+    /// Ends the untaken notifications of one-to-one messages, if a client in active use has left none unconfirmed.
+    pub(super) fn note_caught_up(&mut self, id: SessionId, cx: &AccountInputContext<'_>) {
+        if self.push.untaken() > 0
+            && self.sessions.get(id).is_some_and(|it| it.is_attended(cx))
+            && !self.offline().has_unconfirmed()
+        {
+            self.push.confirm_all_chats();
+        }
     }
 
     /// Notes messages that need no delivery any more, although no client has confirmed them.

@@ -203,7 +203,7 @@ impl Account {
         }
     }
 
-    /// Repeats the notifications that no service has taken, and stores the badges.
+    /// Repeats the notifications that no service has taken, and stores the badges and positions.
     pub(super) fn repeat_notifications(
         &mut self,
         cx: &AccountInputContext<'_>,
@@ -225,7 +225,17 @@ impl Account {
             step.next_effects()
                 .push(AccountEffect::NotificationsAbandoned(abandoned));
         }
-        step.write_records(&self.jid, Vec::from_iter(self.push.take_write(cx.now)));
+        let devices = cx.env.features.devices(self.view(cx));
+        let devices: Vec<_> = devices.iter().map(|it| it.key).collect();
+        let owes_chats = self.offline().has_unconfirmed();
+        let write = self.push.take_write(&devices, owes_chats, cx.now);
+        step.write_records(&self.jid, Vec::from_iter(write));
+    }
+
+    /// Lets the next [`AccountInput::DeadlinePassed`](super::AccountInput::DeadlinePassed) store the devices' positions.
+    /// Returns whether they have changed.
+    pub fn hasten_push_write(&mut self) -> bool {
+        self.push.hasten_write()
     }
 
     /// The number of push notifications that no service has taken yet.

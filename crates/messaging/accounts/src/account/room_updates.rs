@@ -138,10 +138,8 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let (nick, last) = (update.header.nick.as_ref(), messages.last());
-        let known = self
-            .rooms
-            .updated(&update.room, nick, last.map_or(0, |it| it.row.order()));
+        let nick = update.header.nick.as_ref();
+        let known = self.rooms.updated(&update.room, nick, messages);
         let is_offline = cx.env.hooks.wants_events()
             && !self.sessions.iter().any(AccountSession::takes_messages);
         for (row, stanza) in messages

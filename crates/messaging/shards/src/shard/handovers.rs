@@ -2,7 +2,7 @@
 
 use actix::Handler;
 use bytes::Bytes;
-use rookery_accounts::AccountInput;
+use rookery_accounts::{AccountInput, InputSourceAndPermit};
 use rookery_stanza::BareJid;
 
 use super::{AccountWorkerActor, HoldNotifications, ListHandovers, RestoreHandover};
@@ -10,8 +10,24 @@ use super::{AccountWorkerActor, HoldNotifications, ListHandovers, RestoreHandove
 impl Handler<HoldNotifications> for AccountWorkerActor {
     type Result = bool;
 
-    fn handle(&mut self, _: HoldNotifications, _: &mut Self::Context) -> bool {
-        self.local.dispatcher.is_stopping = true;
+    fn handle(&mut self, _: HoldNotifications, context: &mut Self::Context) -> bool {
+        let is_first = !std::mem::replace(&mut self.local.dispatcher.is_stopping, true);
+        // Another node may start first, and would not have this node's saved handovers.
+        let unstored = self.local.slots.iter_mut().filter_map(|it| {
+            let account = &mut it.home.account;
+            (!account.awaits_push_service() && account.hasten_push_write())
+                .then(|| account.jid().clone())
+        });
+        let unstored: Vec<_> = unstored.collect();
+        self.handle_dequeued(context, |shard| {
+            if is_first {
+                shard.local.repeat_early_presence(true);
+            }
+            for account in &unstored {
+                let cause = InputSourceAndPermit::default();
+                (shard.local).submit_input(account, AccountInput::DeadlinePassed, cause);
+            }
+        });
         let mut slots = self.local.slots.watched();
         slots.any(|it| it.home.account.awaits_push_service())
     }

@@ -145,7 +145,7 @@ impl AccountWorkerActor {
             self.local.resume_account(&account);
         }
         self.protocol().sweep_remote();
-        self.local.repeat_early_presence();
+        self.local.repeat_early_presence(false);
         self.local.refuse_overdue();
         let idle = u64::try_from(IDLE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
         self.local.slots.sweep(self.local.now.saturating_sub(idle));

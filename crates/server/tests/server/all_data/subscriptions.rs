@@ -1,4 +1,4 @@
-//! The fixture's MUC/Sub subscriptions: `muc.follower`, `room_service`, `room_position` and `push_badge`.
+//! The fixture's MUC/Sub subscriptions: `muc.follower`, `room_service`, `room_position` and `push_progress`.
 
 use std::time::Duration;
 

@@ -59,6 +59,8 @@ pub(super) struct OfflineMessages {
     reading: Option<SessionId>,
     /// Whether the page of stored messages that is being read is stale, and must be discarded when it arrives.
     is_outdated: bool,
+    /// When to repeat a failed read, in unix milliseconds.
+    retry_at: Option<u64>,
     /// The approximate number of offline messages.
     rows: u64,
     /// The use of the offline storage limits.
@@ -83,6 +85,14 @@ impl OfflineMessages {
 
     pub(super) fn set_stored(&mut self, is_stored: bool) {
         self.is_stored = is_stored;
+    }
+
+    pub(super) fn deadline(&self) -> Option<u64> {
+        self.retry_at
+    }
+
+    pub(super) fn deadline_passed(&mut self, now: u64) {
+        self.retry_at.take_if(|it| *it <= now);
     }
 
     /// Sets the use of the limits, as read from the message log.
@@ -112,9 +122,14 @@ impl OfflineMessages {
         self.last_delivered = self.last_delivered.max(is_incoming.then_some(row));
     }
 
+    /// Whether a message was stored before this node loaded the account.
+    pub(super) fn predates_home(&self, row: StoredMessageId) -> bool {
+        Some(row) <= self.last_at_open
+    }
+
     /// Whether this node has delivered a stored message on its arrival.
     pub(super) fn was_delivered_here(&self, row: StoredMessageId) -> bool {
-        Some(row) > self.last_at_open && Some(row) <= self.last_delivered
+        !self.predates_home(row) && Some(row) <= self.last_delivered
     }
 
     /// The inbox of a session that is bound now.
@@ -237,6 +252,11 @@ impl OfflineMessages {
 }
 
 impl OfflineDelivery<'_> {
+    /// Whether any stored message may still await a confirmation.
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        self.is_any_behind() || (self.sessions.iter()).any(|it| it.sent_rows().next().is_some())
+    }
+
     /// Turns a stored message into an offline message. If the session that receives offline messages has already read
     /// past it in the message log, the log is scanned again.
     fn make_offline(&mut self, row: StoredMessageId) {

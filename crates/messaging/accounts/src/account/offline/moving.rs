@@ -23,12 +23,24 @@ impl AccountSessions {
 
     /// Like [`Self::take_confirmed_except`], for the messages that no other session's state carries.
     pub(in crate::account) fn take_uncarried_confirmations(&mut self) -> Vec<StoredMessageId> {
-        if self.iter().any(|it| !it.suspended) {
-            return Vec::new();
+        let of_closing = self.take_confirmed_of_closing();
+        if !of_closing.is_empty() || self.iter().any(|it| !it.suspended) {
+            return of_closing;
         }
         let backlogs = self.iter().flat_map(|it| &it.inbox.backlog);
         let carried = backlogs.flat_map(|it| &it.confirmed).copied().collect();
         self.take_confirmed_except(&carried)
+    }
+
+    /// Removes the confirmed messages that only closing sessions have yet to get. Their state may not reach the next node.
+    fn take_confirmed_of_closing(&mut self) -> Vec<StoredMessageId> {
+        let mut rows = BTreeSet::new();
+        let closing = self.iter_mut().filter(|it| it.is_held());
+        for backlog in closing.flat_map(|it| &mut it.inbox.backlog) {
+            let confirmed = backlog.routed_rows.extract_if(.., |_, had| *had);
+            rows.extend(confirmed.map(|(row, _)| row));
+        }
+        rows.into_iter().filter(|it| !self.have_row(*it)).collect()
     }
 
     /// Removes from the backlogs of moving sessions the messages that another client has confirmed since they were saved.

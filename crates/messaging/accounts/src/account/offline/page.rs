@@ -17,6 +17,8 @@ pub(crate) const PAGE_ROWS: usize = 64;
 /// Maximum bytes of stored messages delivered to a session at once. A larger page is read in several parts.
 const PAGE_BYTES: usize = 256 * 1024;
 
+const RETRY_PAUSE_MS: u64 = 5000;
+
 /// Why a stored message is confirmed without being delivered.
 pub(in crate::account) enum Undeliverable {
     Unreadable,
@@ -177,8 +179,9 @@ impl OfflineDelivery<'_> {
         }
     }
 
-    /// Handles a failed read of stored messages. The read is retried when the account handles its next stanza or event.
-    pub(in crate::account) fn page_failed(&mut self) {
+    /// Handles a failed read of stored messages. The read is retried after the account's next input, or at its deadline.
+    pub(in crate::account) fn page_failed(&mut self, now: u64) {
+        self.owed.retry_at = Some(now + RETRY_PAUSE_MS);
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 }

@@ -3,15 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
-use rookery_storage::AccountRecordWrite;
-use rookery_storage::record::VersionedRecord as _;
 
-use super::record::BadgeRecord;
 use crate::account::session::AccountSession;
 use crate::account::sessions::AccountSessions;
-
-/// The store's record kind for [`RoomBadges`].
-pub(crate) const BADGE: &str = "push_badge";
 
 /// The badges are stored this long after a change, but at most once in `STORE_INTERVAL_MS`.
 const STORE_DELAY_MS: u64 = 1000;
@@ -110,10 +104,9 @@ impl UnreadChats {
 }
 
 impl RoomBadges {
-    /// An unreadable record only resets the badges.
-    pub(super) fn load(&mut self, record: &[u8]) {
+    pub(super) fn load(&mut self, counts: BTreeMap<u64, u64>) {
         if self.due.is_none() {
-            self.earlier = BadgeRecord::from_record(record).unwrap_or_default().counts;
+            self.earlier = counts;
         }
     }
 
@@ -151,35 +144,17 @@ impl RoomBadges {
         self.due.get_or_insert(allowed.max(now + STORE_DELAY_MS));
     }
 
-    /// The counts, unless they are stored.
-    pub(super) fn unstored(&self) -> Option<BadgeRecord> {
+    pub(super) fn counts(&self) -> BTreeMap<u64, u64> {
         let devices = self.earlier.keys().chain(self.added.keys());
-        self.due.map(|_| BadgeRecord {
-            counts: devices.map(|it| (*it, self.of(*it))).collect(),
-        })
+        devices.map(|it| (*it, self.of(*it))).collect()
     }
 
-    pub(super) fn take_over(&mut self, record: BadgeRecord, now: u64) {
-        self.earlier = record.counts;
+    pub(super) fn take_over(&mut self, counts: BTreeMap<u64, u64>, now: u64) {
+        self.earlier = counts;
         self.changed(now);
     }
 
-    pub(super) fn take_write(&mut self, now: u64) -> Option<AccountRecordWrite> {
-        let record = self
-            .due
-            .filter(|it| *it <= now)
-            .and_then(|_| self.unstored())?;
+    pub(super) fn mark_stored(&mut self, now: u64) {
         (self.due, self.last_stored) = (None, Some(now));
-        let (kind, name) = (BADGE, String::new());
-        Some(if record.counts.is_empty() {
-            AccountRecordWrite::Remove { kind, name }
-        } else {
-            AccountRecordWrite::Put {
-                kind,
-                name,
-                value: record.to_record(),
-                terms: Vec::new(),
-            }
-        })
     }
 }

@@ -1,7 +1,7 @@
 //! Push notifications (XEP-0357), derived from state (`docs/architecture/push.md`).
 //!
-//! `rule` decides which devices are due a notification, `outbox` keeps each one until its service has taken it, and
-//! `badge` counts the unread messages.
+//! `rule` decides which devices are due a notification, `outbox` keeps each one until its service has taken it,
+//! `badge` counts the unread messages, and `stored` writes what must outlast the account's unloading.
 
 mod badge;
 mod device;
@@ -9,24 +9,25 @@ mod notice;
 mod outbox;
 mod record;
 mod rule;
+mod stored;
 #[cfg(test)]
 mod tests;
 
 use rookery_archive::followers::{parse_occupant_position, room_key};
 use rookery_stanza::{Jid, StoredMessageId};
-use rookery_storage::{AccountRecord, AccountRecordWrite};
 
-pub(crate) use badge::BADGE;
 use badge::RoomBadges;
 pub(super) use badge::UnreadChats;
 pub(super) use device::{Device, DeviceState};
-use notice::Position;
 pub(super) use notice::{Notice, is_call, is_quiet};
+use notice::{OWN_LOG, Position};
 use outbox::Outbox;
 pub(super) use outbox::SentRequest;
 pub(super) use record::{PushHandoverRecord, PushRuleRecord};
 use rule::Rule;
 pub(super) use rule::{Due, Reach};
+use stored::POSITIONS_DELAY_MS;
+pub(crate) use stored::PUSH_PROGRESS;
 
 /// An account's push state. Takes no memory until a message may need a notification.
 #[derive(Debug, Default)]
@@ -37,18 +38,13 @@ struct PushState {
     rule: Rule,
     outbox: Outbox,
     badges: RoomBadges,
+    /// When to store the positions, in unix milliseconds. Until then the account stays in memory.
+    positions_due: Option<u64>,
 }
 
 impl Push {
     fn state(&mut self) -> &mut PushState {
         self.0.get_or_insert_default()
-    }
-
-    /// Reads the stored badges, when the account is loaded for the first time.
-    pub(super) fn load(&mut self, records: &[AccountRecord]) {
-        if let Some(record) = records.iter().find(|it| it.kind == BADGE) {
-            self.state().badges.load(&record.value);
-        }
     }
 
     /// Whether any message has been considered for a notification.
@@ -80,6 +76,7 @@ impl Push {
             rule,
             outbox,
             badges,
+            ..
         } = self.state();
         for id in ids {
             let of_room = parse_occupant_position(*id).or_else(|| id.room_position());
@@ -88,11 +85,19 @@ impl Push {
                 log,
             });
             rule.confirm(position, devices, is_attending);
-            outbox.cancel(position, |it| is_attending || devices.contains(&it));
             if position.is_of_room() {
+                outbox.cancel(position, |it| is_attending || devices.contains(&it));
                 badges.reset(|_| true, now);
             }
         }
+    }
+
+    /// Records that a client in active use has confirmed the last unconfirmed message of the account's own log.
+    ///
+    /// A single confirmation says nothing about earlier messages, which may wait for another session.
+    pub(super) fn confirm_all_chats(&mut self) {
+        let (order, log) = (u64::MAX, OWN_LOG);
+        (self.state().outbox).cancel(Position { order, log }, |_| true);
     }
 
     /// Forgets messages of the account's own log that need no delivery any more.
@@ -141,6 +146,7 @@ impl Push {
             rule,
             outbox,
             badges,
+            ..
         } = self.state();
         let is_away = |key| {
             devices
@@ -198,7 +204,11 @@ impl Push {
 
     /// Records a push service's answer.
     pub(super) fn answered(&mut self, id: &str, is_taken: bool, now: u64) {
-        self.state().outbox.answered(id, is_taken, now);
+        let state = self.state();
+        state.outbox.answered(id, is_taken, now);
+        if is_taken {
+            state.positions_due.get_or_insert(now + POSITIONS_DELAY_MS);
+        }
     }
 
     /// Takes the notifications to send again, and the number of those that are given up.
@@ -207,10 +217,6 @@ impl Push {
             .as_mut()
             .map(|it| it.outbox.take_retries(now))
             .unwrap_or_default()
-    }
-
-    pub(super) fn take_write(&mut self, now: u64) -> Option<AccountRecordWrite> {
-        self.0.as_mut()?.badges.take_write(now)
     }
 
     /// The notifications that no service has taken yet.
@@ -223,7 +229,7 @@ impl Push {
         notifications.any(|(_, it)| it.request.is_some())
     }
 
-    /// When a notification must be repeated, or the badges stored.
+    /// When a notification may become due or must be repeated, or the record stored.
     pub(super) fn deadline(&self) -> Option<u64> {
         let state = self.0.as_ref()?;
         state
@@ -231,6 +237,8 @@ impl Push {
             .deadline()
             .into_iter()
             .chain(state.badges.deadline())
+            .chain(state.positions_due)
+            .chain(state.rule.waiting.iter().filter_map(|it| it.held_until))
             .min()
     }
 }

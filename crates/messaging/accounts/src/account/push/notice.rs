@@ -6,7 +6,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType, StoredMessageId};
 
 /// The key of the account's own log. A room's log has its [`room_key`].
-const OWN_LOG: u64 = 0;
+pub(super) const OWN_LOG: u64 = 0;
 
 /// A message with content for the user, or the request to join remote rooms again.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub(in crate::account) struct Notice {
     pub(super) except: Vec<String>,
     /// Whether the chat's notification setting excludes it.
     pub(in crate::account) is_muted: bool,
+    /// It is due for no device before this time, in unix milliseconds.
+    pub(super) held_until: Option<u64>,
     /// Whether the current input has brought it.
     pub(in crate::account) is_new: bool,
 }
@@ -59,6 +61,7 @@ impl Notice {
             nick: None,
             except: Vec::new(),
             is_muted: false,
+            held_until: None,
             is_new: true,
         }
     }
@@ -104,6 +107,10 @@ impl Notice {
             except: resources.to_vec(),
             ..self
         }
+    }
+
+    pub(in crate::account) fn held_until(self, held_until: Option<u64>) -> Self {
+        Self { held_until, ..self }
     }
 
     pub(in crate::account) fn is_not_for(&self, resource: &str) -> bool {

@@ -136,10 +136,13 @@ impl Outbox {
         }
     }
 
-    /// Ends the notifications of these devices for messages up to `position`.
+    /// Takes the messages up to `position` out of these devices' notifications, and ends those that stand for no other.
     pub(super) fn cancel(&mut self, position: Position, is_meant: impl Fn(u64) -> bool) {
         for (_, slot) in self.devices.iter_mut().filter(|(it, _)| is_meant(**it)) {
-            slot.take_if(|it| it.notice.position.is_some_and(|it| it.is_at_most(position)));
+            slot.take_if(|it| {
+                it.covers.retain(|(_, it)| !it.is_at_most(position));
+                it.covers.is_empty() && it.notice.position.is_some()
+            });
         }
     }
 

@@ -1,16 +1,14 @@
-//! The protobuf records in which push state reaches the account's next home, and the stored badges.
-
-use std::collections::BTreeMap;
+//! The protobuf records in which push state reaches the account's next home.
 
 use prost::Message;
 use rookery_archive::excerpt;
 use rookery_stanza::Jid;
-use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::Push;
 use super::notice::{Notice, Position};
 use super::outbox::{Notification, SentRequest};
 use super::rule::Rule;
+use super::stored::{POSITIONS_DELAY_MS, ProgressRecord};
 use crate::account::durable;
 use crate::account::registration::{AccountSessionRecord, DeferredPushRecord, MessageLogIdRecord};
 
@@ -35,15 +33,9 @@ pub(in crate::account) struct PushHandoverRecord {
     rule: Option<PushRuleRecord>,
     #[prost(message, repeated, tag = "2")]
     notifications: Vec<NotificationRecord>,
+    /// The badges, unless they are stored.
     #[prost(message, optional, tag = "3")]
-    badges: Option<BadgeRecord>,
-}
-
-/// The number of unread room messages, by the key of a device.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct BadgeRecord {
-    #[prost(btree_map = "fixed64, uint64", tag = "1")]
-    pub(super) counts: BTreeMap<u64, u64>,
+    unstored: Option<ProgressRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -62,10 +54,12 @@ struct NoticeRecord {
     except: Vec<String>,
     #[prost(bool, tag = "7")]
     is_muted: bool,
+    #[prost(uint64, optional, tag = "8")]
+    held_until: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct PositionRecord {
+pub(super) struct PositionRecord {
     #[prost(fixed64, tag = "1")]
     device: u64,
     #[prost(fixed64, tag = "2")]
@@ -97,19 +91,6 @@ struct NotificationRecord {
     covers: Vec<PositionRecord>,
 }
 
-impl VersionedRecord for BadgeRecord {
-    const NAME: &'static str = "badges of push notifications";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
-
 impl NoticeRecord {
     fn of(notice: &Notice) -> Self {
         let short = (notice.stanza.size() > MAX_BYTES).then(|| excerpt(&notice.stanza));
@@ -121,6 +102,7 @@ impl NoticeRecord {
             nick: notice.nick.clone(),
             except: notice.except.clone(),
             is_muted: notice.is_muted,
+            held_until: notice.held_until,
         }
     }
 
@@ -135,6 +117,7 @@ impl NoticeRecord {
             nick: self.nick,
             except: self.except,
             is_muted: self.is_muted,
+            held_until: self.held_until,
             is_new: false,
         })
     }
@@ -185,20 +168,27 @@ impl Rule {
             bytes += it.xml.len();
             bytes <= MAX_BYTES || bytes == it.xml.len()
         };
-        let positions = self.positions.iter();
         PushRuleRecord {
             revision: self.revision,
             waiting: newest.take_while(fits).collect(),
-            positions: positions
-                .map(|(&(device, log), &order)| PositionRecord { device, log, order })
-                .collect(),
+            positions: self.position_records(),
+        }
+    }
+
+    pub(super) fn position_records(&self) -> Vec<PositionRecord> {
+        (self.positions.iter())
+            .map(|(&(device, log), &order)| PositionRecord { device, log, order })
+            .collect()
+    }
+
+    pub(super) fn restore_positions(&mut self, records: Vec<PositionRecord>) {
+        for PositionRecord { device, log, order } in records {
+            self.raise(device, Position { order, log });
         }
     }
 
     fn restore(&mut self, record: PushRuleRecord) {
-        for PositionRecord { device, log, order } in record.positions {
-            self.raise(device, Position { order, log });
-        }
+        self.restore_positions(record.positions);
         if record.revision > self.revision {
             let waiting = record.waiting.into_iter().rev();
             self.waiting = waiting.filter_map(NoticeRecord::into_notice).collect();
@@ -261,7 +251,10 @@ impl Push {
         Some(PushHandoverRecord {
             rule: Some(state.rule.to_record()),
             notifications: state.outbox.iter().map(NotificationRecord::of).collect(),
-            badges: state.badges.unstored(),
+            unstored: state.badges.deadline().map(|_| ProgressRecord {
+                badges: state.badges.counts(),
+                positions: Vec::new(),
+            }),
         })
     }
 
@@ -275,8 +268,9 @@ impl Push {
         {
             state.outbox.take_over(device, it, now);
         }
-        if let Some(badges) = record.badges {
-            state.badges.take_over(badges, now);
+        if let Some(unstored) = record.unstored {
+            state.badges.take_over(unstored.badges, now);
         }
+        state.positions_due.get_or_insert(now + POSITIONS_DELAY_MS);
     }
 }

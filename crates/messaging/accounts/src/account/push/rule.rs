@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::device::Device;
-use super::notice::{Notice, Position};
+use super::notice::{Notice, OWN_LOG, Position};
 
 /// Maximum waiting one-to-one messages. An attended client that is further behind delays no notification.
 const MAX_OWN_MESSAGES: usize = 16;
@@ -59,6 +59,10 @@ impl Rule {
 
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    pub(super) fn has_room_positions(&self) -> bool {
+        self.positions.keys().any(|(_, log)| *log != OWN_LOG)
     }
 
     pub(super) fn forget(&mut self, is_over: impl Fn(&Notice) -> bool) {
@@ -135,12 +139,20 @@ impl Rule {
         let (mut waiting, mut due) = (std::mem::take(&mut self.waiting), Vec::new());
         let (before, has_new) = (waiting.len(), waiting.iter().any(|it| it.is_new));
         if has_new {
-            waiting.sort_by_key(|it| (it.position.is_none(), it.position, !it.is_new));
+            waiting.sort_by_key(|it| {
+                (
+                    it.position.is_none(),
+                    it.position,
+                    it.held_until,
+                    !it.is_new,
+                )
+            });
             waiting
                 .dedup_by(|one, other| one.own_row().is_some() && one.position == other.position);
         }
         let mut later_own = waiting.iter().filter_map(Notice::own_row).count();
         waiting.retain_mut(|notice| {
+            notice.held_until.take_if(|it| *it <= now);
             later_own -= usize::from(notice.own_row().is_some());
             let may_wait = notice.position.is_some()
                 && (notice.own_row().is_none() || later_own < MAX_OWN_MESSAGES);
@@ -174,7 +186,7 @@ impl Rule {
             if !self.is_news_to(device, notice) {
                 continue;
             }
-            if !device.is_absent_for(notice) {
+            if notice.held_until.is_some() || !device.is_absent_for(notice) {
                 waits = true;
                 continue;
             }

@@ -2,6 +2,7 @@
 
 use prost::Message as _;
 use rookery_stanza::Stanza;
+use rookery_storage::{AccountRecord, AccountRecordWrite};
 
 use super::*;
 
@@ -147,7 +148,9 @@ fn only_the_latest_refused_notification_is_repeated() {
     assert_eq!(retries(&mut push, 1000), [2]);
     push.sent(PHONE, &[&chat(2)], Some(request("again")), 1000);
     push.answered("again", true, 1000);
-    assert_eq!((push.untaken(), push.deadline()), (0, None));
+    assert_eq!(push.untaken(), 0);
+    assert!(push.take_write(&[PHONE], false, 61_000).is_none());
+    assert_eq!(push.deadline(), None);
 }
 
 #[test]
@@ -204,24 +207,66 @@ fn the_next_home_repeats_a_notification_unless_its_answer_came_first() {
     }
 }
 
-#[test]
-fn a_badge_is_stored_and_ends_when_the_device_is_back() {
-    let (mut push, mut next) = (notified_of([said(1), said(2)]), Push::default());
+/// The state of a home that loads the account after this write.
+fn loaded(write: Option<AccountRecordWrite>) -> Push {
     let Some(AccountRecordWrite::Put {
         kind, name, value, ..
-    }) = push.take_write(1000)
+    }) = write
     else {
-        panic!("no badge is stored");
+        panic!("nothing is stored");
     };
-    next.load(&[AccountRecord {
-        kind: kind.into(),
-        name,
-        value,
-    }]);
+    let (mut push, kind) = (Push::default(), kind.into());
+    push.load(&[AccountRecord { kind, name, value }]);
+    push
+}
+
+#[test]
+fn only_the_positions_of_taken_notifications_are_stored() {
+    let mut push = notified_of([chat(1), chat(2)]);
+    push.answered("1", true, 0);
+    push.answered("2", false, 0);
+    assert!(push.take_write(&[PHONE], true, 59_999).is_none());
+    let mut next = loaded(push.take_write(&[PHONE], true, 60_000));
+    next.add(chat(1));
+    next.add(chat(2));
+    assert_eq!(notify(&mut next, DeviceState::Absent, Reach::None), [2]);
+}
+
+#[test]
+fn a_held_message_waits_for_the_previous_homes_positions() {
+    for (has_handover, expected) in [(true, 0), (false, 1)] {
+        let (mut old, mut next) = (notified_of([chat(1)]), Push::default());
+        old.answered("1", true, 0);
+        next.add(chat(1).held_until(Some(500)));
+        assert!(notify(&mut next, DeviceState::Absent, Reach::None).is_empty());
+        assert_eq!(next.deadline(), Some(500));
+        if has_handover {
+            next.take_over(old.handover().unwrap(), 100);
+        }
+        let due = next.due(&phone(DeviceState::Absent), |_| Reach::None, 500);
+        assert_eq!(due.len(), expected);
+    }
+}
+
+#[test]
+fn a_refused_notification_ends_only_when_all_its_messages_are_confirmed() {
+    let mut push = notified_of([chat(1), said(2)]);
+    push.answered("2", false, 0);
+    let wrapper = StoredMessageId::of_room_position(5, 2);
+    push.confirm(&[wrapper, row(3)], &[], true, 0);
+    assert_eq!(push.untaken(), 1);
+    push.confirm_all_chats();
+    assert_eq!(push.untaken(), 0);
+}
+
+#[test]
+fn a_badge_is_stored_and_ends_when_the_device_is_back() {
+    let mut push = notified_of([said(1), said(2)]);
+    let mut next = loaded(push.take_write(&[PHONE], false, 1000));
     assert_eq!(next.room_messages(PHONE), 2);
     notify(&mut next, DeviceState::Online, Reach::None);
     assert!(matches!(
-        next.take_write(1000),
+        next.take_write(&[], false, 1000),
         Some(AccountRecordWrite::Remove { .. })
     ));
 }

@@ -207,6 +207,7 @@ impl RoomFeeds<'_> {
             rooms.read_state = ReadState::Paused;
             return self.rooms.start_timer(step);
         };
+        let awaited_list = rooms.awaits_list();
         if let Some(session) = self.sessions.get(id) {
             let is_fed = can_be_fed(session);
             let online_since = session.presence.as_ref().and_then(|it| it.sent_at);
@@ -236,6 +237,10 @@ impl RoomFeeds<'_> {
                 self.feed(id, room_key(&subscription.room), &message, cx, step);
             }
             step.write_records(self.profile.jid, outdated);
+            if awaited_list {
+                // The timer may have expired while the positions could not be stored.
+                self.rooms.start_timer(step);
+            }
         } else if id == NO_SESSION {
             let outdated = rooms.apply(id, page);
             step.write_records(self.profile.jid, outdated);

@@ -40,15 +40,28 @@ impl RoomSubscriptions {
         self.0.get_or_insert_default().begin_at(room, since);
     }
 
-    /// Records the last sort key of a room's update. Returns the highest one before that.
-    pub(super) fn updated(&mut self, room: &BareJid, nick: Option<&String>, last: u64) -> u64 {
+    /// Records a room's update. Returns the highest sort key of the earlier ones.
+    pub(super) fn updated(
+        &mut self,
+        room: &BareJid,
+        nick: Option<&String>,
+        messages: &[LoggedMessage],
+    ) -> u64 {
         let position = self.0.get_or_insert_default().room(room);
         if let Some(nick) = nick {
             position.nick = Some(nick.clone());
         }
         let known = position.newest;
-        position.newest = known.max(last);
+        let orders = || messages.iter().map(|it| it.row.order());
+        position.newest = orders().fold(known, u64::max);
+        position.oldest = orders().chain(position.oldest).min();
         known
+    }
+
+    /// Whether a room's message is older than all that updates have brought to this home.
+    pub(super) fn predates_home(&self, room: u64, order: u64) -> bool {
+        let position = self.0.as_ref().and_then(|it| it.rooms.get(&room));
+        (position.and_then(|it| it.oldest)).is_none_or(|oldest| order < oldest)
     }
 
     /// The subscriber's nickname in the room with this key.
@@ -72,9 +85,13 @@ impl RoomSubscriptions {
         let rooms = self.0.as_mut()?;
         let order = StanzaId::row_of_room(message)?.order();
         let room = message.from.as_ref()?.bare();
-        let added = sessions
-            .iter()
-            .filter(|it| rooms.add_as_occupant(**it, room_key(&room), order));
+        let key = room_key(&room);
+        let added = sessions.iter().filter(|it| {
+            // A session drops a resent message that is older than one it has had, even if it has missed the original.
+            let feed = rooms.feeds.get(it);
+            feed.is_some_and(|it| it.has_later_as_occupant(key, order))
+                || rooms.add_as_occupant(**it, key, order)
+        });
         (added.count() > 0).then(|| occupant_position(&room, order))
     }
 

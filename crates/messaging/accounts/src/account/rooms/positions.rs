@@ -50,6 +50,8 @@ pub(super) struct RoomPosition {
     stored: u64,
     /// The newest message that an update has brought.
     pub(super) newest: u64,
+    /// The oldest one.
+    pub(super) oldest: Option<u64>,
 }
 
 /// The progress of one session.
@@ -92,6 +94,12 @@ impl SessionFeed {
 
     pub(super) fn has_as_occupant(&self, room: u64, order: u64) -> bool {
         self.joined.contains(&(room, order))
+    }
+
+    pub(super) fn has_later_as_occupant(&self, room: u64, order: u64) -> bool {
+        self.as_occupant
+            .get(&room)
+            .is_some_and(|it| it.sent > order)
     }
 
     /// The newest messages that the session got as an occupant, and whose updates have yet to come.

@@ -57,6 +57,22 @@ fn an_occupants_confirmation_passes_no_unconfirmed_wrapper() {
 }
 
 #[test]
+fn a_resent_message_that_the_session_drops_does_not_count_as_received() {
+    let (mut rooms, key) = (subscribed(), room_key(&room()));
+    for order in [12, 11] {
+        let xml = "<message type='groupchat' from='hall@rooms.example.com/a'/>";
+        let mut message = Stanza::parse_trusted(xml.into()).unwrap();
+        StanzaId::add(
+            &mut message,
+            StoredMessageId::from_halves(order, 0),
+            &room(),
+        );
+        assert!(rooms.add_as_occupant(&[PHONE], &message).is_some());
+    }
+    assert!(rooms.has_passed(PHONE, key, 12) && !rooms.has_passed(PHONE, key, 11));
+}
+
+#[test]
 fn a_session_takes_its_position_to_the_next_home() {
     let (mut rooms, mut next, mut record) =
         (subscribed(), subscribed(), AccountSessionRecord::default());

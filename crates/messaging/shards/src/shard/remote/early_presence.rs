@@ -68,12 +68,15 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Repeats the remembered presence, once the other nodes have restored their sessions.
-    pub(in crate::shard) fn repeat_early_presence(&mut self) {
+    /// Repeats the remembered presence, once the other nodes have restored their sessions, or as a last chance if this
+    /// node `is_stopping`.
+    pub(in crate::shard) fn repeat_early_presence(&mut self, is_stopping: bool) {
         let Some(remote) = &mut self.remote else {
             return;
         };
-        if remote.early_presence.is_empty() || self.shards.restoring.try_read().is_err() {
+        if remote.early_presence.is_empty()
+            || !is_stopping && self.shards.restoring.try_read().is_err()
+        {
             return;
         }
         let nodes = remote.nodes.clone();
