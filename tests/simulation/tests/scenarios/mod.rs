@@ -4,6 +4,7 @@
 
 mod backlog;
 mod ending;
+mod failovers;
 mod followers;
 mod interrupted;
 mod lag;

@@ -11,10 +11,11 @@ use rookery_delivery::{
     PeerMessage, SessionCloseReason, SessionKey,
 };
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::BareJid;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use super::departures::Departures;
 use super::{ClusterRouter, node_id};
 use crate::raft::machine::AppliedRaftEntry;
 
@@ -54,13 +55,14 @@ impl ClusterRouter {
         let mut newest = members.iter().filter_map(|(id, _)| members.run(id)).max();
         let mut last_witness = newest;
         drop(members);
+        let mut departures = Departures::default();
         loop {
             let mut entries = Vec::new();
             let received = tokio::select! {
                 biased;
                 received = events.recv_many(&mut entries, MAX_ENTRIES) => received,
                 () = sleep_until(due), if unswept < ClusterRoutingTable::PARTS => {
-                    let departed = self.sweep(unswept, last_witness);
+                    let departed = departures.sweep(&self.table, self.own, unswept, last_witness);
                     let pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
                     homes.sessions_lost(departed).await;
                     due = Instant::now() + pause;
@@ -71,6 +73,7 @@ impl ClusterRouter {
             if received == 0 {
                 return;
             }
+            departures.expire();
             let batch: Vec<_> = entries.into_iter().flat_map(|it| it.events).collect();
             for event in &batch {
                 match event {
@@ -113,36 +116,6 @@ impl ClusterRouter {
             }
         }
         concurrently(accounts).await;
-    }
-
-    /// Removes dead nodes' sessions from one partition of the routing table. Returns the JIDs for
-    /// which this node must send unavailable presence.
-    ///
-    /// Exactly one node of the cluster sends that presence for each session, no matter where the
-    /// client has reconnected. It is the account's hashed home, unless that has started after `last_witness` and so
-    /// does not know the session. Then it is the first of the nodes that do.
-    fn sweep(&self, part: usize, last_witness: Option<NodeProcessId>) -> Vec<Jid> {
-        let over = self.table.sweep(part).into_iter();
-        if part == 0 {
-            self.table.sweep_rooms();
-        }
-        // Keep only the sessions whose account actor died too. A surviving actor has already sent their unavailable
-        // presence.
-        let untold = over.filter(|it| it.lost_home);
-        let witnesses: Vec<_> = {
-            let members = self.table.members();
-            let hosting = members.hosting();
-            hosting
-                .filter(|id| members.run(*id) <= last_witness)
-                .collect()
-        };
-        let here = untold.filter(|it| {
-            let home = self.table.hashed_home(&it.account);
-            let sender = home.filter(|home| witnesses.contains(home));
-            sender.or(witnesses.first().copied()) == Some(self.own)
-        });
-        here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())
-            .collect()
     }
 
     async fn handle_event(

@@ -11,6 +11,7 @@
 //! * `events` handles the routing table's events.
 
 mod binding;
+mod departures;
 mod draining;
 mod events;
 mod homes;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rookery_accounts::{Account, AccountActorState, AccountInputBatch, EffectsAwaitingStoreWrite};
-use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
+use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId, SessionKey};
 use rookery_stanza::BareJid;
 use tokio::sync::watch;
 
@@ -30,6 +30,8 @@ pub(super) struct AccountClusterState {
 pub(super) struct AwaitedSessionRegistrations {
     /// The nodes that have yet to register their sessions of the account.
     pub(super) nodes: BTreeSet<NodeId>,
+    /// The sessions that the routing table listed at the start, with their nodes.
+    pub(super) expected: Vec<(SessionKey, NodeId)>,
     /// The sessions that have registered, or have ended.
     pub(super) registered: BTreeSet<SessionId>,
     /// When the account began to wait for its sessions to register, in unix milliseconds.

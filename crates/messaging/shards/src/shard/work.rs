@@ -391,8 +391,16 @@ impl WorkerLocalAccounts {
                 if let StanzaType::Message(_) = stanza.kind {
                     self.metrics.count_accepted();
                 }
-                // Send the error straight to the session, bypassing the account's queue, which is full.
                 let (account, stanza) = (session.jid.bare(), stanza.with_from(session.jid));
+                if self
+                    .slots
+                    .of(&account)
+                    .is_some_and(|it| it.awaits_registrations())
+                {
+                    // The session may have no port yet, and a failed delivery would count as its end.
+                    return self.dispatcher.bounce(&stanza, &error(), permit);
+                }
+                // Send the error straight to the session, bypassing the account's queue, which is full.
                 let returned = AccountEffect::Return(session.id, stanza, Box::new(error()));
                 self.perform(&account, returned, permit);
             }

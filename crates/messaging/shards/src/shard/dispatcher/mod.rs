@@ -288,9 +288,16 @@ impl StanzaDispatcher {
     /// Reports a session that crashed with its node to the session's account, which notifies the
     /// contacts.
     pub(super) fn report_lost_session(&mut self, session: Jid) {
-        let account = session.bare();
-        let gone = Stanza::presence(PresenceType::Unavailable);
-        let gone = gone.with_from(session).with_to(account.to_jid());
-        self.enqueue(RoutedPayload::One(gone, None), self.tasks.index, None);
+        self.enqueue(
+            RoutedPayload::One(departure(session), None),
+            self.tasks.index,
+            None,
+        );
     }
+}
+
+/// The stanza that tells an account of a session that has crashed with its node.
+pub(super) fn departure(session: Jid) -> Stanza {
+    let account = session.bare().to_jid();
+    (Stanza::presence(PresenceType::Unavailable).with_from(session)).with_to(account)
 }

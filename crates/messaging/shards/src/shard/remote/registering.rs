@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rookery_accounts::{AccountInput, QueuedInput};
+use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{NodeId, PeerMessage, SessionId, SessionRegistration, StanzaSourceNode};
 use rookery_stanza::BareJid;
 
+use super::super::dispatcher::departure;
 use super::super::slot::{AwaitedSessionRegistrations, LoadedAccount};
 use super::super::slots::LoadedAccountTable;
 use super::AccountToNodeRouter;
@@ -47,7 +48,9 @@ impl ShardClusterState {
         let mut moved = self.nodes.moved_sessions(account);
         // An ended session stays listed until its rooms have answered its departure, and those answers may wait here.
         moved.retain(|id| {
-            !self.unbound.contains_key(id) && slot.home.queue.find(|it| it.ends(*id)).is_none()
+            !self.unbound.contains_key(id)
+                && !self.is_releasing(*id)
+                && slot.home.queue.find(|it| it.ends(*id)).is_none()
         });
         let Some(awaited) = &mut slot.shared().pending_registrations else {
             return false;
@@ -63,6 +66,15 @@ impl ShardClusterState {
             return false;
         };
         self.metrics.moves.of(outcome).increment();
+        // The other nodes leave it to a surviving home to announce the sessions of a failed node.
+        let mut lost = std::mem::take(&mut awaited.expected);
+        lost.retain(|(key, node)| {
+            !awaited.registered.contains(&key.id) && !self.nodes.is_alive(*node)
+        });
+        for (key, _) in lost {
+            let input = AccountInput::Received(departure(key.jid), None);
+            (slot.home.queue).push_back((input, InputSourceAndPermit::default()));
+        }
         slot.shared().pending_registrations = None;
         self.awaiting_registrations.remove(account);
         true
@@ -76,8 +88,8 @@ impl ShardClusterState {
             return;
         }
         let own = self.nodes.own_id();
-        let sessions = self.nodes.sessions(account).into_iter();
-        let mut nodes: BTreeSet<NodeId> = sessions.map(|(_, node)| node).collect();
+        let expected = self.nodes.sessions(account);
+        let mut nodes: BTreeSet<NodeId> = expected.iter().map(|(_, node)| *node).collect();
         nodes.remove(&own);
         for node in &nodes {
             let ask = PeerMessage::AskToRegister(account.clone());
@@ -85,10 +97,11 @@ impl ShardClusterState {
             // to register its sessions.
             drop(self.nodes.post(*node, ask.into()));
         }
+        // An ended session's state has the confirmations that waited for it.
         if self
             .homes
             .get(account)
-            .is_some_and(|home| !home.sessions.is_empty())
+            .is_some_and(|home| !home.sessions.is_empty() || !home.ended.is_empty())
         {
             nodes.insert(own);
         }
@@ -98,6 +111,7 @@ impl ShardClusterState {
         self.awaiting_registrations.insert(account.clone());
         slot.shared().pending_registrations = Some(AwaitedSessionRegistrations {
             nodes,
+            expected,
             registered: BTreeSet::new(),
             since: now,
         });
@@ -277,6 +291,7 @@ mod tests {
     fn the_wait_for_a_moving_session_times_out_but_not_the_wait_for_a_node() {
         let mut awaited = AwaitedSessionRegistrations {
             nodes: BTreeSet::from([NodeId(2)]),
+            expected: Vec::new(),
             registered: BTreeSet::new(),
             since: 0,
         };

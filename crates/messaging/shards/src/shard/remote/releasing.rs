@@ -60,6 +60,10 @@ impl ShardClusterState {
         });
     }
 
+    pub(super) fn is_releasing(&self, session: SessionId) -> bool {
+        self.released.iter().any(|it| it.session.id == session)
+    }
+
     /// Returns a flow-control permit that tracks an ended session's presence to a local room;
     /// `None` for any other presence.
     ///

@@ -1,0 +1,83 @@
+//! A node fails while a home moves or another failover is incomplete, or the store fails and no input follows.
+
+use std::time::Duration;
+
+use super::{CHAT, run_scenario};
+use crate::setup::SimulationSetup;
+
+const CONTACTS: SimulationSetup = SimulationSetup {
+    has_contacts: true,
+    ..CHAT
+};
+const QUIET_TIME: Duration = Duration::from_secs(1);
+
+#[test]
+fn the_node_that_announces_a_lost_session_fails_too() {
+    for (has_surviving_home, second) in [(false, 0), (false, 2), (true, 2)] {
+        run_scenario(CONTACTS, async |sim| {
+            sim.log_in("romeo/one", 2 - second).await;
+            if has_surviving_home {
+                sim.log_in("juliet/two", second).await;
+            }
+            sim.log_in("juliet/one", 1).await;
+            sim.log_in("nurse/one", 1).await;
+            sim.stall_forwarding(second, Duration::from_secs(30));
+            sim.crash(1);
+            sim.settle(Duration::from_secs(6)).await;
+            sim.crash(second);
+        });
+    }
+}
+
+#[test]
+fn a_node_fails_before_it_registers_its_session_with_a_new_home() {
+    run_scenario(CONTACTS, async |sim| {
+        sim.log_in("romeo/one", 2).await;
+        let mover = sim.log_in("nurse/two", 2).await;
+        sim.log_in("nurse/one", 0).await;
+        sim.freeze(0);
+        sim.resume_on(mover, 1);
+        sim.run_for(1000).await;
+    });
+}
+
+#[test]
+fn a_lost_sessions_unavailable_presence_is_overtaken_by_its_successor() {
+    for slow in [0, 2] {
+        run_scenario(CONTACTS, async |sim| {
+            sim.log_in("romeo/one", 2 - slow).await;
+            for name in ["juliet/one", "nurse/one"] {
+                sim.log_in(name, 1).await;
+            }
+            sim.stall_forwarding(slow, Duration::from_secs(9));
+            sim.crash(1);
+            sim.settle(Duration::from_secs(5)).await;
+            for client in [1, 2] {
+                sim.log_in_without_joining(client, 2 - slow);
+            }
+            sim.settle(Duration::from_secs(10)).await;
+        });
+    }
+}
+
+#[test]
+fn a_failed_read_is_repeated_without_further_input() {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.set_priority(juliet, -1);
+        sim.log_out(juliet);
+        sim.settle(QUIET_TIME).await;
+        sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+        sim.settle(QUIET_TIME).await;
+        sim.log_in_without_joining(juliet, 0);
+        sim.settle(QUIET_TIME).await;
+        assert_eq!(sim.messages_read(juliet), 0);
+        sim.set_store_failing(true);
+        sim.set_priority(juliet, 0);
+        sim.settle(QUIET_TIME).await;
+        sim.set_store_failing(false);
+        sim.settle(Duration::from_secs(25)).await;
+        assert_eq!(sim.messages_read(juliet), 1);
+    });
+}
