@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{CHAT, run_scenario};
+use crate::client::AckPolicy;
 use crate::setup::SimulationSetup;
 
 const CONTACTS: SimulationSetup = SimulationSetup {
@@ -65,19 +66,20 @@ fn a_failed_read_is_repeated_without_further_input() {
     run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
         let juliet = sim.log_in("juliet/one", 0).await;
         let romeo = sim.log_in("romeo/one", 0).await;
-        sim.set_priority(juliet, -1);
-        sim.log_out(juliet);
-        sim.settle(QUIET_TIME).await;
-        sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+        sim.set_acks(juliet, AckPolicy::Withheld);
+        sim.cut(juliet);
+        (0..150).for_each(|_| sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false));
         sim.settle(QUIET_TIME).await;
         sim.log_in_without_joining(juliet, 0);
-        sim.settle(QUIET_TIME).await;
-        assert_eq!(sim.messages_read(juliet), 0);
+        // The timeout of the replaced session is an input too.
+        sim.settle(Duration::from_secs(12)).await;
+        // Each confirmation of a page starts the read of the next.
         sim.set_store_failing(true);
-        sim.set_priority(juliet, 0);
+        sim.set_acks(juliet, AckPolicy::WhenAsked);
+        sim.acknowledge(juliet);
         sim.settle(QUIET_TIME).await;
         sim.set_store_failing(false);
         sim.settle(Duration::from_secs(25)).await;
-        assert_eq!(sim.messages_read(juliet), 1);
+        assert_eq!(sim.messages_read(juliet), 150);
     });
 }

@@ -229,6 +229,8 @@ impl Account {
         let devices: Vec<_> = devices.iter().map(|it| it.key).collect();
         let owes_chats = self.offline().has_unconfirmed();
         let write = self.push.take_write(&devices, owes_chats, cx.now);
+        // The account may have been deleted since the notification.
+        let write = write.filter(|_| self.is_stored());
         step.write_records(&self.jid, Vec::from_iter(write));
     }
 

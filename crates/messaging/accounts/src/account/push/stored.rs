@@ -48,10 +48,10 @@ impl Push {
         }
     }
 
-    /// Makes the write of the positions due now. Returns whether there is one.
+    /// Makes the write of the positions due now. Returns false if there is none, or it is due already.
     pub(in crate::account) fn hasten_write(&mut self) -> bool {
         let due = self.0.as_mut().and_then(|it| it.positions_due.as_mut());
-        due.map(|it| *it = 0).is_some()
+        due.is_some_and(|it| std::mem::take(it) > 0)
     }
 
     /// The write that is due for the registered `devices`. `owes_chats` means that the account's own log has unconfirmed messages.
