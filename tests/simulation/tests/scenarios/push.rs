@@ -334,3 +334,28 @@ fn a_subscriber_leaves_the_room_while_a_message_is_on_its_way() {
         sim.end_round().await;
     });
 }
+
+#[test]
+fn a_rooms_update_finds_the_queue_to_another_node_full() {
+    let setup = SimulationSetup {
+        has_short_queues: true,
+        has_contacts: true,
+        ..CLUSTER
+    };
+    for node in [1, 2] {
+        run_scenario(setup, async |sim| {
+            let phone = subscriber(sim).await;
+            let romeo = sim.log_in("romeo/one", node).await;
+            sim.stay_offline(phone);
+            sim.cut(phone);
+            sim.settle(Duration::from_secs(1)).await;
+            sim.stall_forwarding(node, Duration::from_secs(5));
+            for _ in 0..200 {
+                sim.set_priority(romeo, 0);
+                sim.run_for(3).await;
+            }
+            sim.owner_posts(node);
+            sim.end_round().await;
+        });
+    }
+}

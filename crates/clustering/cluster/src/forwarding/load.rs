@@ -5,6 +5,7 @@ use rookery_delivery::{
     SessionDelivery, SessionToAccountMessage, is_reload_notice,
 };
 use rookery_stanza::StanzaType;
+use rookery_stanza::payload::room_update::RoomUpdate;
 
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
@@ -28,6 +29,12 @@ pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
         // has a limit on stanzas in flight.
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
             if envelope.permit.is_some() && !matches!(stanza.kind, StanzaType::Presence(_)) =>
+        {
+            None
+        }
+        // A room's update is an IQ result too. Without it, no subscriber would be woken. The followers' budget bounds these.
+        PeerMessage::Stanzas(RoutedPayload::Many(stanza, _))
+            if envelope.permit.is_some() && RoomUpdate::concerns_offline_account(stanza) =>
         {
             None
         }
