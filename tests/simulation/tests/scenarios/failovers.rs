@@ -83,3 +83,21 @@ fn a_failed_read_is_repeated_without_further_input() {
         assert_eq!(sim.messages_read(juliet), 150);
     });
 }
+
+#[test]
+fn restored_sessions_outlast_a_failed_load_of_their_accounts() {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
+        let mut clients = Vec::new();
+        for name in ["juliet/one", "romeo/one", "nurse/one"] {
+            clients.push(sim.log_in(name, 0).await);
+        }
+        sim.restart_all();
+        sim.set_store_failing(true);
+        sim.until_nodes_serve().await;
+        sim.set_store_failing(false);
+        sim.settle(Duration::from_secs(18)).await;
+        for client in clients {
+            sim.must_resume_on(client, 0).await;
+        }
+    });
+}

@@ -138,7 +138,7 @@ impl AccountActorState {
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);
         let mut handled = Vec::new();
         for (input, cause) in left {
-            if (!cx.is_only_home || input.is_room_update()) && !self.account.is_loaded() {
+            if !self.account.is_loaded() {
                 // Keep the input queued until the account's sessions and devices are known.
                 self.queue.push_back((input, cause));
                 continue;

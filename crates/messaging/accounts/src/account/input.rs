@@ -230,11 +230,6 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input is a room's update, which the account cannot get again.
-    pub(super) fn is_room_update(&self) -> bool {
-        matches!(self, Self::Received(stanza, _) if RoomUpdate::concerns_offline_account(stanza))
-    }
-
     /// Approximate size of the input's stanza in memory, in bytes; 0 for inputs without a stanza.
     pub fn size(&self) -> usize {
         match self {
