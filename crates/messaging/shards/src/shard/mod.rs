@@ -27,6 +27,7 @@ mod handovers;
 mod loading;
 mod local_homes;
 mod message;
+mod refusing;
 mod remote;
 mod removal;
 mod results;

@@ -37,8 +37,10 @@ impl AccountSessions {
         let mut rows = BTreeSet::new();
         let closing = self.iter_mut().filter(|it| it.is_held());
         for backlog in closing.flat_map(|it| &mut it.inbox.backlog) {
-            let confirmed = backlog.routed_rows.extract_if(.., |_, had| *had);
-            rows.extend(confirmed.map(|(row, _)| row));
+            backlog.routed_rows.retain(|row, had| {
+                rows.extend(had.then_some(*row));
+                !*had
+            });
         }
         rows.into_iter().filter(|it| !self.have_row(*it)).collect()
     }

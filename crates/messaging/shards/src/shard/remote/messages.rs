@@ -3,14 +3,12 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{
-    AccountEffect, AccountInput, InputSourceAndPermit, ResourceBindRequest, messages,
-};
+use rookery_accounts::{AccountInput, InputSourceAndPermit, ResourceBindRequest, messages};
 use rookery_delivery::{
     ClientStanza, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
     SessionKey, SessionToAccountMessage, StanzaSourceNode,
 };
-use rookery_stanza::{BareJid, Condition, Jid, PresenceType, StanzaType};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
 
 use super::super::sessions::BindingSession;
 use super::AccountInputDestination;
@@ -248,33 +246,6 @@ impl AccountToNodeRouter<'_> {
                 self.close_account_anywhere(&account, reason, cause);
             }
         }
-    }
-
-    /// The probes that correct unavailable presence from an account's former home, if its JID has a session.
-    ///
-    /// The presence of that session, from the new home, may have overtaken it.
-    fn probes_after(&self, content: &RoutedPayload, source: NodeId) -> Vec<AccountEffect> {
-        let (stanza, recipients) = match content {
-            RoutedPayload::One(stanza, _) => (stanza, stanza.to.as_slice()),
-            RoutedPayload::Many(stanza, to) => (stanza, to.as_slice()),
-            RoutedPayload::Probe(..) => return Vec::new(),
-        };
-        let (StanzaType::Presence(PresenceType::Unavailable), Some(sender), Some(remote)) =
-            (stanza.kind, &stanza.from, &self.local.remote)
-        else {
-            return Vec::new();
-        };
-        let account = sender.bare();
-        let is_outdated = (remote.nodes.sessions(&account).iter()).any(|it| it.0.jid == *sender)
-            && remote.nodes.home(&account) != Some(source);
-        let contacts = recipients
-            .iter()
-            .filter(|it| is_outdated && it.bare_str() != account.as_str());
-        let probe = |contact: &Jid| AccountEffect::Probe {
-            from: contact.clone(),
-            to: vec![account.to_jid()],
-        };
-        contacts.map(probe).collect()
     }
 
     /// Counts the `<message/>` stanzas in a peer message as accepted.

@@ -15,6 +15,7 @@
 
 mod early_presence;
 mod homes;
+mod late_presence;
 mod leaving;
 mod local_sessions;
 mod messages;
