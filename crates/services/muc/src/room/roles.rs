@@ -115,7 +115,13 @@ impl Room {
                 codes: vec![status::KICKED],
                 ..decision.presence_details()
             };
-            self.expel(nick, &note, split);
+            if let Some(Occupant { account, .. }) = self.expel(nick, &note, split) {
+                // A kick ends a granted voice, but not a mute.
+                let mut entry = self.access.affiliations.get(&account);
+                if entry.role.take_if(|it| *it > Role::Visitor).is_some() {
+                    self.access.write_affiliation(&account, entry, split.main);
+                }
+            }
             return;
         }
         let mut rest = RoomInputOutcome::default();
