@@ -35,6 +35,11 @@ impl AccountInput {
         let stanza = stanza.with_from(account.to_jid()).with_to(account.to_jid());
         Self::Received(stanza, Some(StanzaDedupId::of_redelivery(NO_SESSION, 0)))
     }
+
+    /// Whether [`Self::handover`] has made this input.
+    pub fn is_handover(&self) -> bool {
+        matches!(self, Self::Received(_, ingress) if is_handover(*ingress))
+    }
 }
 
 pub(super) fn is_handover(ingress: Option<StanzaDedupId>) -> bool {

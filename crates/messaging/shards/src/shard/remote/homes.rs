@@ -223,7 +223,9 @@ impl AccountToNodeRouter<'_> {
         let Some(home) = remote.homes.remove(account) else {
             return;
         };
-        let waiting = home.outbox.into_items();
+        let mut waiting = home.outbox.into_items();
+        // The handover tells which of the messages have already caused a notification.
+        (waiting.make_contiguous()).sort_by_key(|(input, _)| !input.is_handover());
         let (ended, unbound): (Vec<_>, Vec<_>) = (home.ended.into_iter()).partition(|it| {
             remote
                 .pending_unbind(account, it.key.id, &waiting)
