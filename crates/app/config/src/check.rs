@@ -25,6 +25,7 @@ const MAX_GRACE_SECONDS: u64 = 300;
 pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     let mut found = ConfigValidator::default();
     found.hosts(&config.host);
+    found.abuse("abuse", &config.abuse);
     found.components(config);
     found.all.extend(crate::directories::check(config));
     found.service_domains(config);
@@ -107,6 +108,7 @@ impl ConfigValidator {
                 Ok(_) => {}
                 Err(text) => self.add(at("name"), text),
             }
+            self.abuse(&at("abuse"), &host.abuse);
             let tls = &host.tls;
             self.certificate_and_key(&at("tls"), tls.certificate.is_some(), tls.key.is_some());
             for address in host.outages.iter().filter(|address| !is_uri(address)) {
@@ -123,6 +125,12 @@ impl ConfigValidator {
                     self.add(at(&format!("contact.{kind}")), text);
                 }
             }
+        }
+    }
+
+    fn abuse(&mut self, table: &str, config: &rookery_abuse::AbuseConfig) {
+        if let Err(error) = config.validate() {
+            self.add(format!("{table}.{}", error.key), error.text);
         }
     }
 

@@ -267,7 +267,8 @@ impl ConfigValueKind {
     }
 
     fn of(schema: &Value, walk: &ConfigSchemaWalker<'_>) -> Self {
-        let schema = walk.resolve(schema);
+        // An optional enum is a choice between the enum and null.
+        let schema = walk.resolve(schema.pointer("/anyOf/0").unwrap_or(schema));
         if let Some(words) = enum_values(schema) {
             return Self::Choice(words);
         }

@@ -50,6 +50,8 @@ pub struct RookeryConfig {
     pub admin: rookery_admin::AdminConfig,
     /// Events and checks for your HTTP service.
     pub webhooks: rookery_webhooks::WebhooksConfig,
+    /// Defences against spam.
+    pub abuse: rookery_abuse::AbuseConfig,
     /// Client authentication.
     pub auth: rookery_auth::AuthConfig,
     /// Connection limits.
@@ -138,6 +140,8 @@ pub struct HostSection {
     pub auth: rookery_auth::HostAuthConfig,
     /// The contact addresses of this host's operators.
     pub contact: HostContactConfig,
+    /// This host's own defences against spam.
+    pub abuse: rookery_abuse::AbuseConfig,
 }
 
 /// `[host.contact]`: contact addresses of the host's operators, as URIs such as
@@ -278,6 +282,7 @@ impl Default for RookeryConfig {
             shutdown: ShutdownConfig::default(),
             admin: rookery_admin::AdminConfig::default(),
             webhooks: rookery_webhooks::WebhooksConfig::default(),
+            abuse: rookery_abuse::AbuseConfig::default(),
             auth: rookery_auth::AuthConfig::default(),
             limits: rookery_c2s::ClientConnectionLimits::default(),
             stream: rookery_stream::ClientStreamConfig::default(),

@@ -58,6 +58,11 @@ pub trait RosterView: Send + Sync + fmt::Debug {
     /// The subscription state of the bare address of `jid`; `none` if it is not in the roster.
     fn subscription(&self, jid: &Jid) -> Subscription;
 
+    /// Whether a subscription request of the bare JID of `jid` awaits the user's answer.
+    fn has_request_from(&self, _jid: &Jid) -> bool {
+        false
+    }
+
     /// Whether the contact `jid` is in this roster group. With `None`, whether the group has any contact.
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool;
 

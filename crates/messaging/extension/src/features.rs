@@ -46,6 +46,7 @@ pub(crate) struct InstalledHandlers {
     pub(crate) events: Vec<Box<dyn SessionEventHandler>>,
     pub(crate) host: Vec<Box<dyn HostStanzaHandler>>,
     pub(crate) archiving: Vec<Box<dyn ArchivingPolicy>>,
+    pub(crate) strangers: Option<Box<dyn crate::StrangerPolicy>>,
     pub(crate) account_nodes: Vec<Box<dyn OwnerOnlyDiscoNode>>,
     pub(crate) per_account_nodes: Vec<Box<dyn AccountDiscoNodes>>,
     pub(crate) host_nodes: Vec<Box<dyn HostDiscoNodes>>,
@@ -266,6 +267,11 @@ impl InstalledFeatures {
                 || filter.shares_presence(to, account) && filter.shows_presence(of, to, account);
             catch_unwind(AssertUnwindSafe(asked)).unwrap_or(false)
         })
+    }
+
+    /// The policy for stanzas between an account and addresses with which it has no subscription.
+    pub fn stranger_policy(&self) -> Option<&dyn crate::StrangerPolicy> {
+        self.inner.strangers.as_deref()
     }
 
     /// Runs the filters in order, and returns the first verdict that drops or bounces the stanza.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rookery_abuse::{AbusePolicy, SpamLists};
 use rookery_stanza::{BareJid, Jid};
 
 use crate::privileges::ComponentPrivileges;
@@ -81,6 +82,8 @@ pub struct VirtualHost {
     pub local_accounts: Vec<String>,
     /// The vCard fields that are filled from tokens, such as `FN`; `None` if the directory takes no tokens.
     pub token_fields: Option<Vec<&'static str>>,
+    /// The host's defences against spam.
+    pub abuse: Arc<AbusePolicy>,
 }
 
 /// All virtual hosts of the server, and the domains of its components. Cheap to clone.
@@ -93,6 +96,9 @@ pub struct VirtualHosts {
     gateway_domains: Arc<BTreeSet<String>>,
     /// Whether federation is on, so that all unknown domains are remote.
     federation_enabled: bool,
+    /// The defences of the domains that are below no host.
+    abuse: Arc<AbusePolicy>,
+    spam_lists: SpamLists,
 }
 
 // === impl VirtualHost ===
@@ -119,6 +125,7 @@ impl VirtualHost {
             has_directory: false,
             local_accounts: Vec::new(),
             token_fields: None,
+            abuse: Arc::default(),
         }
     }
 
@@ -154,10 +161,30 @@ impl VirtualHosts {
         let named = |host: VirtualHost| (host.name().to_owned(), Arc::new(host));
         Self {
             by_name: Arc::new(hosts.into_iter().map(named).collect()),
-            components: Arc::default(),
-            gateway_domains: Arc::default(),
-            federation_enabled: false,
+            ..Self::default()
         }
+    }
+
+    /// Sets the defences of the domains that are below no host, and the lists that all domains share.
+    #[must_use]
+    pub fn with_abuse(self, policy: AbusePolicy, spam_lists: SpamLists) -> Self {
+        Self {
+            abuse: Arc::new(policy),
+            spam_lists,
+            ..self
+        }
+    }
+
+    /// The defences of a local domain: those of the host with this name, or of the nearest host above it.
+    pub fn abuse_policy(&self, domain: &str) -> &Arc<AbusePolicy> {
+        let mut domains = std::iter::successors(Some(domain), |it| Some(it.split_once('.')?.1));
+        let host = domains.find_map(|it| self.by_name.get(it));
+        host.map_or(&self.abuse, |it| &it.abuse)
+    }
+
+    /// The block lists and forbidden phrases.
+    pub fn spam_lists(&self) -> &SpamLists {
+        &self.spam_lists
     }
 
     /// Sets whether federation is on, so that all unknown domains are remote.

@@ -10,7 +10,7 @@
 //! The extension points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound
 //! and outbound stanzas), [`SessionEventHandler`] (presence of sessions), [`HostStanzaHandler`] (messages to a host),
 //! [`AccountData`] (in-memory state of an account), [`ArchivingPolicy`] (which conversations are archived),
-//! [`UndeliveredMessageHandler`] (push notifications), [`OwnerOnlyDiscoNode`], [`AccountDiscoNodes`] and
+//! [`StrangerPolicy`] (first contacts), [`UndeliveredMessageHandler`] (push notifications), [`OwnerOnlyDiscoNode`], [`AccountDiscoNodes`] and
 //! [`HostDiscoNodes`] (service discovery nodes), [`StreamFeature`], [`AdHocCommand`] and
 //! [`PreLoginIqHandler`] (requests before authentication). A feature acts on an account by returning
 //! [`FeatureAction`]s. A new kind of extension point needs a decision record.
@@ -36,6 +36,7 @@ mod session_data;
 mod session_events;
 mod sessions;
 mod spec;
+mod strangers;
 mod stream_feature;
 mod undelivered;
 
@@ -69,6 +70,7 @@ pub use sessions::{AccountSessionsView, EmptySessionsView, SessionView};
 pub use spec::{
     DiscoIdentity, FeatureSpec, HostDiscoFormBuilder, SupportStatus, SupportedStandard,
 };
+pub use strangers::{StrangerPolicy, StrangerRefusal};
 pub use stream_feature::{StreamFeature, StreamFeatureStage};
 pub use undelivered::{
     NOTIFICATION_ID_PREFIX, UndeliveredMessage, UndeliveredMessageHandler, WakeableDevice,

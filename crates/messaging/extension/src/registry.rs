@@ -20,6 +20,7 @@ use crate::iq::{
 };
 use crate::session_data::SessionData;
 use crate::session_events::SessionEventHandler;
+use crate::strangers::StrangerPolicy;
 use crate::stream_feature::StreamFeature;
 use crate::undelivered::UndeliveredMessageHandler;
 
@@ -158,6 +159,11 @@ impl FeatureRegistry {
     /// Attaches a handler of messages and presence to a host.
     pub fn host_handler(&mut self, handler: impl HostStanzaHandler) {
         self.inner.host.push(Box::new(handler));
+    }
+
+    /// Attaches the policy that decides about first contacts, in place of an earlier one.
+    pub fn stranger_policy(&mut self, policy: impl StrangerPolicy) {
+        self.inner.strangers = Some(Box::new(policy));
     }
 
     /// Attaches a policy that decides which conversations are archived.

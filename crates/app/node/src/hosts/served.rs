@@ -1,7 +1,9 @@
 //! Derives from a configuration the tables in which the subsystems look up hosts and their services' domains.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
+use rookery_abuse::SpamLists;
 use rookery_admin::hosts::{HostPolicy, HostQuota, HostState};
 use rookery_auth::{AccountQuotas, HostAuthConfig};
 use rookery_config::{self as config, RookeryConfig};
@@ -43,6 +45,7 @@ pub(crate) struct ServedHosts {
     pub(crate) closed_with_subdomains: DomainSet,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) upload_quotas: ReloadableSettings<HashMap<String, u64>>,
+    pub(crate) spam_lists: SpamLists,
 }
 
 impl ServedHosts {
@@ -123,6 +126,7 @@ impl ServedHosts {
         self.close_subdomains(config);
         // This table comes last, because it lets clients in.
         let table = hosts(config, &self.closed)
+            .with_abuse(config.abuse.policy(&config.abuse), self.spam_lists.clone())
             .with_federation(config.federation.is_enabled())
             .with_components(configured.into_iter().filter(|it| !gateways.contains(it)))
             .with_host_services(services)
@@ -189,6 +193,7 @@ fn hosts(config: &RookeryConfig, closed: &DomainSet) -> VirtualHosts {
             outages: host.outages.clone(),
             uploads: files::host_uploads(config, jid.domain()),
             is_suspended: closed.contains(jid.domain()),
+            abuse: Arc::new(config.abuse.policy(&host.abuse)),
             ..VirtualHost::new(jid)
         }
     }))
