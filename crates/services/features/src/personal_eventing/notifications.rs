@@ -46,8 +46,8 @@ impl PepLastItemSender {
 impl SessionEventHandler for PepLastItemSender {
     /// Sends the last PEP items once a client's `+notify` interests are known (XEP-0163 §4.3.4).
     ///
-    /// If the client belongs to a contact, it is sent this account's items. If it belongs to this
-    /// account, the contacts are asked to send it their items.
+    /// The client is sent this account's items at once, so that an item which it publishes next does not come twice.
+    /// If it belongs to this account, the contacts are asked to send it theirs.
     fn on_features_discovered(
         &self,
         session: &Jid,
@@ -55,23 +55,21 @@ impl SessionEventHandler for PepLastItemSender {
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         let nodes = features.iter().filter_map(|it| it.strip_suffix(NOTIFY));
-        if session.bare_str() != account.jid.as_str() {
-            return self.last_items(nodes, session, account);
-        }
+        let mut actions = self.last_items(nodes.clone(), session, account);
         let nodes: Vec<Element> = nodes
             .map(|node| Element::new("node", LAST_ITEMS_NAMESPACE).with_text(node))
             .collect();
-        if nodes.is_empty() {
-            return Vec::new();
+        if nodes.is_empty() || session.bare_str() != account.jid.as_str() {
+            return actions;
         }
         let ask = nodes.into_iter().fold(
             Element::new("last", LAST_ITEMS_NAMESPACE),
             Element::with_child,
         );
         let probe = Stanza::presence(PresenceType::Probe).with_from(session.clone());
-        let mut to = account.roster.subscriptions();
-        to.push(account.jid.to_jid());
-        vec![FeatureAction::SendToMany(probe.with_payload(ask), to)]
+        let contacts = account.roster.subscriptions();
+        actions.push(FeatureAction::SendToMany(probe.with_payload(ask), contacts));
+        actions
     }
 
     fn on_probe(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
