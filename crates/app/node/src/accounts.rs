@@ -139,7 +139,10 @@ impl AccountDependencies<'_> {
                 &served.pubsub,
                 &[rookery_pubsub::NODES, rookery_pubsub::INDEX],
             ),
-            location(&served.names, &[rookery_pubsub::NODES]),
+            location(
+                &served.names,
+                &[rookery_pubsub::NODES, rookery_features::CORRESPONDENT_KIND],
+            ),
         ]
     }
 

@@ -18,8 +18,8 @@ pub enum StrangerRefusal {
     Hold(Box<StanzaError>),
 }
 
-/// Decides about first contacts. It runs after the [filters](crate::StanzaFilter), and never sees a stanza between
-/// contacts.
+/// Decides about first contacts. It runs after the [filters](crate::StanzaFilter), and unlike them only once for a
+/// stanza, so it may count and store.
 pub trait StrangerPolicy: Send + Sync + 'static {
     /// Decides about a stanza that the account sends.
     ///

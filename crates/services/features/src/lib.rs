@@ -50,6 +50,7 @@ mod fixture;
 mod tests;
 
 pub use file_upload::{UploadService, UploadServiceContext};
+pub use strangers::CORRESPONDENT_KIND;
 
 use std::sync::Arc;
 

@@ -13,6 +13,7 @@ pub const ALL: &[&str] = &[
     "client",
     "correspondent",
     "directed_presence",
+    "first_contacts",
     "host.certificate",
     "host.group",
     "host.group_member",

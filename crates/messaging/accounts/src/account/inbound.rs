@@ -91,6 +91,9 @@ impl Account {
                 FilterVerdict::Ignore => return step.next_effects().ignore(&stanza),
                 FilterVerdict::Refuse(error) => return step.next_effects().bounce(stanza, error),
             }
+            if let Err(refusal) = self.check_stranger(&mut stanza, cx, step) {
+                return self.refuse_stranger(stanza, refusal, cx, step);
+            }
         }
         if mucsub::unwrap(&stanza).is_some_and(|(_, inner)| !self.still_passes_filters(&inner, cx))
         {

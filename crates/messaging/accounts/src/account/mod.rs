@@ -65,6 +65,7 @@ mod session;
 mod sessions;
 mod store_requests;
 mod store_results;
+mod strangers;
 #[cfg(test)]
 mod tests;
 mod unacked;

@@ -53,10 +53,15 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let (verdict, rule) = match self.federation_error(&stanza, cx) {
+        let (mut verdict, mut rule) = match self.federation_error(&stanza, cx) {
             Some(error) => (FilterVerdict::Refuse(error), "the federation settings"),
             None => cx.env.features.filter_outbound(&mut stanza, self.view(cx)),
         };
+        if matches!(verdict, FilterVerdict::Pass)
+            && let Err(error) = self.check_first_contact(&stanza, cx, step)
+        {
+            (verdict, rule) = (FilterVerdict::Refuse(*error), "the limit on first contacts");
+        }
         if !matches!(verdict, FilterVerdict::Pass) {
             step.next_effects().trace(
                 &stanza,

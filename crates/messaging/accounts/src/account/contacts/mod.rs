@@ -98,6 +98,7 @@ impl ContactHandler<'_> {
         out: &mut AccountEffects,
     ) {
         self.push_to_components(&update, cx, out);
+        self.release_held(&update, out);
         self.state.roster.apply(update);
     }
 

@@ -55,6 +55,10 @@ impl rookery_extension::RosterView for AccountRoster {
             .subscription(jid.bare_str(), self.stored_subscription(jid))
     }
 
+    fn has_request_from(&self, jid: &Jid) -> bool {
+        self.is_pending_in(jid)
+    }
+
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool {
         let is_in =
             |contact: ContactView<'_>| contact.groups().any(|of_contact| of_contact == group);
@@ -204,7 +208,7 @@ impl AccountRoster {
     pub(super) fn requests(&self) -> impl Iterator<Item = Stanza> {
         let stored = self.contacts.requests();
         stored.filter_map(|xml| match durable::read(xml.clone()) {
-            Ok(stanza) => Some(stanza),
+            Ok(stanza) => Some(super::subscription::without_held(stanza)),
             Err(error) => {
                 tracing::error!(%error, "a stored presence subscription request cannot be parsed, so the user will not see it");
                 None

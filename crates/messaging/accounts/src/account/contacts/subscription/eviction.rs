@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_abuse::ListScope;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use crate::account::AccountInputContext;
@@ -18,7 +19,10 @@ impl ContactHandler<'_> {
         request: &Stanza,
         cx: &AccountInputContext<'_>,
     ) -> bool {
-        let is_blocked = |from: &Jid| cx.env.services.is_blocked(from);
+        let is_blocked = |from: &Jid| {
+            cx.env.services.is_blocked(from)
+                || cx.env.hosts.spam_lists().blocks(from, ListScope::Strangers)
+        };
         !request.from.as_ref().is_some_and(is_blocked)
             && still_passes_filters(request, self.view(cx), cx)
     }

@@ -1,6 +1,7 @@
 //! Presence subscriptions (RFC 6121 §3): the state tables of Appendix A and their effects.
 
 mod eviction;
+mod held;
 mod received;
 mod removed;
 mod sent;
@@ -10,6 +11,8 @@ mod table;
 mod tests;
 
 use rookery_stanza::PresenceType;
+
+pub(super) use held::without_held;
 use rookery_storage::RosterItem;
 
 pub use removed::removal_notice;

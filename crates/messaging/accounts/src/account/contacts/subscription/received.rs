@@ -19,7 +19,7 @@ use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
-const MAX_REQUEST_BYTES: usize = 8 * 1024;
+pub(super) const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
 /// The namespace of `<shared/>`, which marks an approval that lasts only as long as a shared group.
 const SHARED_GROUPS: &str = "urn:rookery:shared-groups:0";
@@ -60,7 +60,7 @@ impl ContactHandler<'_> {
             return step.next_effects().ignore(&stanza);
         }
         let contact = from.bare();
-        let stanza = stanza
+        let stanza = super::without_held(stanza)
             .with_from(contact.to_jid())
             .with_to(self.jid.to_jid()); // §3.1.3
         let before = self.state.roster.get(&contact);

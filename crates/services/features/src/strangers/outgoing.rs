@@ -1,0 +1,97 @@
+//! Charges an account for the strangers that it contacts, and remembers them.
+
+use std::collections::BTreeMap;
+
+use rookery_abuse::{ListScope, Strangers};
+use rookery_extension::{AccountView, FeatureAction, VirtualHosts};
+use rookery_stanza::{Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
+
+use super::allowance::FirstContacts;
+use super::correspondents::{Correspondents, Relation};
+use super::{
+    StrangerFilter, is_contact, is_local_service, stanzas, too_many_first_contacts, violation,
+};
+
+impl StrangerFilter {
+    pub(super) fn check_sent(
+        &self,
+        stanza: &Stanza,
+        to: &Jid,
+        hosts: &VirtualHosts,
+        account: AccountView<'_>,
+    ) -> Result<Vec<FeatureAction>, Box<StanzaError>> {
+        let (own, lists) = (account.jid.as_jid(), hosts.spam_lists());
+        let policy = hosts.abuse_policy(own.domain());
+        let (rules, has_lists) = (&policy.contacts, lists.version() != 0);
+        let covers_local =
+            rules.first_contacts > 0 || rules.strangers == Strangers::Refuse || has_lists;
+        let is_covered = |jid: &Jid| {
+            covers_local || !hosts.is_local_domain(jid.domain()) && self.refuses_remote_strangers()
+        };
+        let invitees = stanzas::invitees(stanza);
+        if invitees.is_empty() && !is_covered(to) {
+            return Ok(Vec::new());
+        }
+        if has_lists
+            && lists.blocks(own, ListScope::Everything)
+            && relation(stanza) == Some(Relation::Contacted)
+            && !self.is_open_address(to, hosts)
+        {
+            return Err(violation("your address is on a block list").into());
+        }
+        if invitees.is_empty() && is_contact(to, account) {
+            return Ok(Vec::new());
+        }
+        let invited = invitees.iter().map(|it| (it, Relation::Contacted));
+        let new: BTreeMap<_, _> = (relation(stanza)
+            .map(|it| (to, it))
+            .into_iter()
+            .chain(invited))
+        .filter(|(jid, relation)| {
+            is_covered(jid)
+                && Correspondents::relation(jid, account) < Some(*relation)
+                && !is_local_service(jid, hosts)
+                && !is_contact(jid, account)
+        })
+        .map(|(jid, relation)| (jid.bare(), relation))
+        .collect();
+        if new.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_free = |jid: &Jid| {
+            account.roster.has_request_from(jid)
+                || FirstContacts::has_writer(jid, account)
+                || policy.exempts(jid)
+                || self.is_open_address(jid, hosts)
+        };
+        let charged = new
+            .iter()
+            .filter(|(jid, it)| **it == Relation::Contacted && !is_free(jid.as_jid()));
+        let (count, mut actions) = (charged.count(), Vec::new());
+        if count > 0 && rules.first_contacts > 0 && !policy.exempts(own) {
+            actions =
+                FirstContacts::charge(count, rules, account).ok_or_else(too_many_first_contacts)?;
+        }
+        actions.extend(Correspondents::add(
+            new.into_iter().collect(),
+            hosts,
+            account,
+        ));
+        Ok(actions)
+    }
+}
+
+/// What a stanza makes of its recipient. `None` for those that clients send by themselves, even to strangers.
+fn relation(stanza: &Stanza) -> Option<Relation> {
+    let is_contacted = match stanza.kind {
+        StanzaType::Iq(_) => return Some(Relation::Asked),
+        StanzaType::Message(_) => stanzas::has_content(stanza),
+        StanzaType::Presence(PresenceType::Subscribe) => true,
+        // Presence to a full JID joins a room.
+        StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable) => {
+            stanza.has("status", ns::CLIENT) && stanza.to.as_ref().is_some_and(Jid::is_bare)
+        }
+        StanzaType::Presence(_) => false,
+    };
+    is_contacted.then_some(Relation::Contacted)
+}
