@@ -336,6 +336,21 @@ async fn concurrent_changes_all_apply_and_both_sides_list_a_subscriber() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_user_name_can_ban_a_host_but_admits_nobody() {
+    let server = start().await;
+    done(&server, "create_room?ROOM&host=HOST").await;
+    let set = "set_room_affiliation?ROOM&user=&host=HOST&affiliation=";
+    let list = || get(&server, TENANT, "get_room_affiliations?ROOM");
+    for affiliation in ["member", "admin", "owner"] {
+        let (status, answer) = get(&server, TENANT, &format!("{set}{affiliation}")).await;
+        assert_eq!(status, 400, "{affiliation}: {answer}");
+    }
+    assert_eq!(list().await.1, json!([]));
+    done(&server, &format!("{set}outcast")).await;
+    assert_eq!(list().await.1[0]["affiliation"], "outcast");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_list_of_several_pages_is_one_array() {
     let server = start().await;
     // The first has a full page and then an empty one.

@@ -142,13 +142,13 @@ pub(super) async fn get_room_affiliation(call: &Call) -> CommandResult<Reply> {
 }
 
 pub(super) async fn set_room_affiliation(call: &Call) -> CommandResult<Reply> {
-    affiliate(
-        call,
-        &call.arguments.room()?,
-        &call.arguments.user_or_domain()?,
-        call.arguments.text("affiliation")?,
-    )
-    .await?;
+    let affiliation = call.arguments.text("affiliation")?;
+    // An empty name is more likely a backend's fault than the wish to admit every user of the host.
+    let user = match affiliation {
+        "outcast" | "none" => call.arguments.user_or_domain()?,
+        _ => call.arguments.user()?,
+    };
+    affiliate(call, &call.arguments.room()?, &user, affiliation).await?;
     Ok(Reply::DONE)
 }
 
