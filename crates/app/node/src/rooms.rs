@@ -1,11 +1,12 @@
 //! Sets up the room service and its administration.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rookery_admin::rooms::{
-    Affiliation, Follower, MAX_ROOMS_PER_PAGE, NODE_PREFIX, Occupant, Room, UserRoom,
+    Affiliation, Follower, Lockdown, MAX_ROOMS_PER_PAGE, NODE_PREFIX, Occupant, Room, UserRoom,
     UserRoomFinder,
 };
 use rookery_admin::{AdminError, ErrorCode};
@@ -32,6 +33,7 @@ pub(crate) fn prepare(
         config: config.muc.clone(),
         domains: hosts.rooms.clone(),
         hosts: hosts.names.clone(),
+        host_table: hosts.table.clone(),
         suspended: hosts.closed_with_subdomains.clone(),
         creator_components: crate::components::domains_with(config, |it| it.create_rooms),
         searchable: hosts.searchable.clone(),
@@ -272,6 +274,20 @@ impl rookery_admin::RoomControl for RoomAdmin {
     async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError> {
         let (room, user) = (address("jid", room)?, address("user", user)?);
         self.0.erase(&room, &user).await.map_err(to_room_error)
+    }
+
+    async fn lock_down(
+        &self,
+        room: &BareJid,
+        erase: Option<Duration>,
+    ) -> Result<Lockdown, AdminError> {
+        let done = self.0.lock_down(room, erase).await.map_err(to_room_error)?;
+        Ok(Lockdown {
+            users: done.removed.len(),
+            members: done.members,
+            messages: done.messages,
+            removed: done.removed.iter().map(BareJid::to_string).collect(),
+        })
     }
 
     async fn kick(

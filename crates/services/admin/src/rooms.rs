@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rookery_stanza::payload::data_form::DataForm;
@@ -74,8 +75,15 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
     /// Gives an account an affiliation with a room.
     async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), AdminError>;
 
-    /// Erases all of an account's messages in a room, and returns their number.
+    /// Erases all messages of an account, or of a domain's users, in a room, and returns their number.
     async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError>;
+
+    /// Makes a room members-only and removes its guests. Erases what they wrote in the last period of the length `erase`.
+    async fn lock_down(
+        &self,
+        room: &BareJid,
+        erase: Option<Duration>,
+    ) -> Result<Lockdown, AdminError>;
 
     /// Removes the occupant with this nickname.
     async fn kick(
@@ -176,6 +184,19 @@ pub struct Room {
     pub occupants: Vec<Occupant>,
     /// The room's affiliations, including bans.
     pub affiliations: Vec<Affiliation>,
+}
+
+/// A room was locked down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Lockdown {
+    /// The number of removed users: occupants, followers and self-registered members.
+    pub users: usize,
+    /// The number of self-registered members among them.
+    pub members: usize,
+    /// The number of erased messages.
+    pub messages: usize,
+    /// The JIDs of the removed users.
+    pub removed: Vec<String>,
 }
 
 /// A room occupant.

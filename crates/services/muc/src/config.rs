@@ -27,8 +27,8 @@ pub struct MucConfig {
     pub max_followers: usize,
     /// Days for which a room wakes a phone by push (XEP-0357) after its session has ended, unless the phone has left the room.
     pub push_days: u16,
-    /// Average messages per second that an occupant may send to a room, with bursts of ten times as many.
-    /// 0 is no limit.
+    /// Average messages per second that a user may send to a room, with bursts of ten times as many. Private messages and
+    /// invitations count too. 0 is no limit.
     pub messages_per_second: u32,
     /// Days to keep the archived messages of rooms; 0 keeps them forever. With PostgreSQL, a partition of the archive
     /// is dropped only when the messages of rooms have expired too.
@@ -84,7 +84,7 @@ impl MucConfig {
         if let Some((key, _)) = none {
             return Err(MucConfigError(key, "must be at least 1".to_owned()));
         }
-        let defaults = RoomSettings::from_options(&self.default_options);
+        let defaults = RoomSettings::default().with_options(&self.default_options);
         defaults
             .map(drop)
             .map_err(|problem| MucConfigError("default_options", problem))

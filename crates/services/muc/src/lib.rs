@@ -19,7 +19,7 @@ pub use affiliation::{Affiliation, Role};
 pub use config::{MucConfig, MucConfigError, RoomCreationPolicy};
 pub use room::RoomFollower;
 pub use service::{
-    MucDependencies, MucService, RoomAdminError, RoomMembership, has_archive,
+    MucDependencies, MucService, RoomAdminError, RoomLockdown, RoomMembership, has_archive,
     pending_room_messages, rooms_of,
 };
 

@@ -17,6 +17,7 @@ pub(crate) struct MucMetrics {
     pub(crate) queued_messages: Gauge,
     pub(crate) skipped_messages: Counter,
     pub(crate) refused_followers: Counter,
+    pub(crate) spam_refusals: Counter,
     pub(crate) behind_subscribers: Gauge,
     pub(crate) abandoned_wrappers: Counter,
 }
@@ -70,6 +71,10 @@ impl MucMetrics {
             refused_followers: registry.counter(
                 "muc_followers_refused_total",
                 "Subscribers and phones that were refused at `muc.max_followers`.",
+            ),
+            spam_refusals: registry.counter(
+                "muc_spam_refusals_total",
+                "Stanzas that rooms refused because of a rate limit, a block list, a phrase or the limit on an account's rooms.",
             ),
             behind_subscribers: registry.gauge(
                 "muc_remote_subscribers_behind",

@@ -50,3 +50,7 @@ pub(crate) const CHANNEL_SEARCH: &str = "urn:xmpp:channel-search:0:search";
 pub(crate) const LEGACY_CHANNEL_SEARCH: &str = "https://xmlns.zombofant.net/muclumbus/search/1.0";
 /// The namespace of the element with which the server marks a message that it posts for a user.
 pub(crate) const POST: &str = "urn:rookery:muc:post";
+/// XEP-0308: corrections of earlier messages.
+pub(crate) const CORRECTION: &str = "urn:xmpp:message-correct:0";
+/// The operator's request to erase a list of messages.
+pub(crate) const ERASE: &str = "urn:rookery:muc:erase";

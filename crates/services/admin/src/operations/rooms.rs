@@ -1,11 +1,13 @@
 //! Lists, creates, moderates and destroys rooms.
 
+use std::time::Duration;
+
 use rookery_stanza::{BareJid, MessageType};
 
 use super::messages::{message_with_payload, post};
 use super::prelude::*;
 use super::room_options::OptionChanges;
-use crate::rooms::{MAX_ROOMS_PER_PAGE, Room, UserRoom};
+use crate::rooms::{Lockdown, MAX_ROOMS_PER_PAGE, Room, UserRoom};
 use crate::values::DomainName;
 
 /// List rooms in order, at most 512.
@@ -210,7 +212,7 @@ impl Operation for SetAffiliation {
 pub(super) struct EraseMessages {
     /// The room's JID.
     jid: String,
-    /// The JID of the account whose messages are erased.
+    /// The JID of the account whose messages are erased, or a domain for those of all its users.
     user: String,
 }
 
@@ -231,6 +233,35 @@ impl Operation for EraseMessages {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ErasedMessages> {
         let messages = cx.rooms()?.erase(&self.jid, &self.user).await?;
         Ok(ErasedMessages { messages })
+    }
+}
+
+/// Make a room members-only, and remove its guests and the members who registered themselves.
+///
+/// The room also becomes persistent, and refuses registrations. To reopen it, set its option `membersonly` to 0.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LockDownRoom {
+    /// The room's JID.
+    jid: BareAddress,
+    /// Also erase what all users who are not members now have written in this many last minutes.
+    erase_minutes: Option<u32>,
+}
+
+impl Operation for LockDownRoom {
+    type Answer = Lockdown;
+    const SPEC: OperationSpec = OperationSpec::write("lock_down_room", "lockdown", SUPPORT)
+        .host_field("jid")
+        .command("room", "lockdown")
+        .message(
+            "{jid} is members-only: removed {users} users ({members} self-registered members), erased {messages} messages",
+        );
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Lockdown> {
+        let erase = self
+            .erase_minutes
+            .map(|it| Duration::from_secs(60 * u64::from(it)));
+        cx.rooms()?.lock_down(&self.jid.0, erase).await
     }
 }
 

@@ -18,7 +18,7 @@ impl LoadedRoom {
         let (stanza, ingress) = (&arrived.stanza, arrived.ingress);
         let newcomer = stanza.from.as_ref().filter(|from| {
             stanza.kind == StanzaType::Presence(PresenceType::Available)
-                && !self.room.clients().contains(from)
+                && !self.room.has_client(from)
         });
         let creator = stanza.from.as_ref().filter(|_| self.room.access.is_new);
         let mut step = self.handle(stanza.clone(), ingress, now);

@@ -66,8 +66,12 @@ pub(crate) struct RoomWritesAndActions {
     row: Option<StoredMessageId>,
     /// Whether the room must wait for these writes to be stored before it handles the next stanza
     /// or event.
-    ends_batch: bool,
+    pub(crate) ends_batch: bool,
     pub(crate) destroys_room: bool,
+    /// Whether a defence against spam has refused the stanza.
+    pub(crate) refuses_spam: bool,
+    /// Whether the stanza was to create a room, and is refused because its sender has too many.
+    pub(crate) exceeds_room_limit: bool,
     effects: Vec<RoomEffect>,
     /// The events for the hooks; empty if none are wanted.
     changes: Vec<RoomChange>,
@@ -245,6 +249,7 @@ impl LoadedRoom {
         let mut forgotten = home
             .room
             .remove_deleted_accounts(newest.map_or(0, StoredMessageId::time));
+        home.room.apply_current_rules(&mut forgotten);
         home.room.remove_former_followers(&mut forgotten);
         if forgotten.destroys {
             let step = home.wrap_step(forgotten);
@@ -371,7 +376,8 @@ impl LoadedRoom {
                 retractions: decided.retraction.into_iter().collect(),
                 destroys: decided.destroys,
             },
-            ends_batch: decided.destroys || decided.ends_subscription,
+            ends_batch: decided.destroys || decided.ends_subscription || decided.is_correction,
+            refuses_spam: decided.refuses_spam,
             destroys_room: decided.destroys,
             effects: decided.effects,
             ..RoomWritesAndActions::default()

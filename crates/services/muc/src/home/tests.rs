@@ -63,6 +63,7 @@ fn new_home() -> TestLoadedRoom {
         secret: vec![7; 32],
         searchable: rookery_lifecycle::DomainSet::default(),
         administrators: ReloadableSettings::default(),
+        defences: crate::room::RoomDefences::default(),
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
     let (home, steps) = (LoadedRoom::new(room, true, 1), Vec::new());

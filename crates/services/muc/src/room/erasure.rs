@@ -1,15 +1,19 @@
 //! The command that erases a user's messages from the archive. Users may erase their own, admins also those of others.
+//! Operators can also erase a list of messages.
 
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
-use rookery_stanza::{Condition, Jid, Stanza};
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_xml::Element;
 
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
-use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomInputOutcome};
-use super::{Room, StanzaHandlingResult, refuse};
+use super::step::{
+    ErasedMessages, MessageErasureRequest, ModerationRequest, RoomEffect, RoomInputOutcome,
+};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
+use crate::ns;
 
 /// The node of the ad-hoc command that erases a user's messages.
 pub(crate) const NODE: &str = "urn:rookery:muc:erase-messages";
@@ -61,16 +65,23 @@ impl Room {
             None => return bad_payload(),
         };
         let is_above = own == Affiliation::Owner
-            || (own == Affiliation::Admin && self.access.affiliations.of(&account) < own);
+            || (own == Affiliation::Admin && self.access.affiliation_of(&account) < own);
         if account != from.bare() && !is_above {
             return refuse(Condition::Forbidden);
+        }
+        // A domain's own JID, such as a gateway's, can be an occupant. Otherwise the requester means its users.
+        let is_present = self.occupants.of_account(&account).next().is_some();
+        if account.local().is_none() && account != from.bare() && !is_present {
+            let error = StanzaError::new(Condition::NotAcceptable);
+            return Err(error.with_text("name a user, not a domain").into());
         }
         let by = self.occupants.of(from);
         let by = by.map_or_else(|| self.jid.to_jid(), |it| it.address.clone());
         let moderated = moderated_by(&by, &self.occupant_id(&from.bare()));
         step.effects
             .push(RoomEffect::Erase(Box::new(MessageErasureRequest {
-                occupant: self.occupant_id(&account),
+                messages: ErasedMessages::Author(self.occupant_id(&account)),
+                announced: MAX_ANNOUNCED_RETRACTIONS,
                 tombstone: tombstone("", now, Some(moderated.clone())),
                 moderated,
                 by,
@@ -78,6 +89,30 @@ impl Room {
                 response_payload: command.response_payload,
             })));
         Ok(())
+    }
+
+    /// Starts to erase the messages in an operator's [`request`].
+    pub(super) fn erase_listed(
+        &self,
+        list: &Element,
+        incoming: IncomingRoomStanza<'_>,
+        step: &mut RoomInputOutcome,
+    ) {
+        let ids = list
+            .children()
+            .filter_map(|it| it.attribute("id")?.parse().ok());
+        let (ids, by): (Vec<_>, _) = (ids.collect(), self.jid.to_jid());
+        let moderated = moderated_by(&by, &self.occupant_id(&incoming.from.bare()));
+        step.effects
+            .push(RoomEffect::Erase(Box::new(MessageErasureRequest {
+                announced: list.attribute("announce").map_or(0, |_| ids.len()),
+                messages: ErasedMessages::Listed(ids),
+                tombstone: tombstone("", incoming.now, Some(moderated.clone())),
+                moderated,
+                by,
+                request: incoming.stanza.clone(),
+                response_payload: Element::new("erase", ns::ERASE),
+            })));
     }
 
     /// Notifies the occupants and answers the request, after these messages were erased.
@@ -89,9 +124,7 @@ impl Room {
         for id in ids {
             self.remove_from_history(id, None);
         }
-        let told = ids
-            .iter()
-            .skip(ids.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
+        let told = ids.iter().skip(ids.len().saturating_sub(erasure.announced));
         let told = told.map(|id| {
             self.finish_moderation(
                 id,
@@ -122,4 +155,16 @@ pub(crate) fn command(account: &str) -> Element {
     Element::new(AdHocCommandPayload::NAME, rookery_stanza::ns::COMMANDS)
         .with_attribute("node", NODE)
         .with_child(form.to_element())
+}
+
+/// Builds an operator's request to erase these messages. With `announce`, the occupants get their retractions.
+pub(crate) fn request(ids: &[StoredMessageId], announce: bool) -> Element {
+    let mut list = Element::new("erase", ns::ERASE);
+    if announce {
+        list.set_attribute("announce", "true");
+    }
+    let item = |id: &StoredMessageId| {
+        Element::new("message", ns::ERASE).with_attribute("id", id.to_string())
+    };
+    ids.iter().map(item).fold(list, Element::with_child)
 }

@@ -6,8 +6,8 @@ use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
-use super::Room;
 use super::step::{RoomEffect, RoomInputOutcome};
+use super::{MessageVersions, Room};
 use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The most recent messages of a room, in their broadcast form, which are sent to joining users.
@@ -50,6 +50,26 @@ impl DiscussionHistory {
     /// Removes the matching messages, after a retraction.
     pub(crate) fn remove_matching(&mut self, is_it: impl Fn(&Stanza) -> bool) {
         self.messages.retain(|past| !is_it(&past.stanza));
+    }
+
+    /// Removes the matching message, and its other versions (XEP-0308).
+    pub(crate) fn remove_versions(&mut self, is_it: impl Fn(&Stanza) -> bool) {
+        let Some(index) = self.messages.iter().position(|it| is_it(&it.stanza)) else {
+            return;
+        };
+        let mut later = self.messages.split_off(index);
+        if let Some(mut versions) = later
+            .pop_front()
+            .and_then(|it| MessageVersions::of(&it.stanza))
+        {
+            for earlier in std::mem::take(&mut self.messages).into_iter().rev() {
+                if !versions.add_earlier(&earlier.stanza) {
+                    self.messages.push_front(earlier);
+                }
+            }
+            later.retain(|it| !versions.add_later(&it.stanza));
+        }
+        self.messages.append(&mut later);
     }
 
     /// The newest messages within the limits, oldest first, each with a `<delay/>` for the time of receipt.

@@ -4,6 +4,7 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza};
 use rookery_xml::Element;
 
 use super::access::Origin;
+use super::guest_limit::GuestEvent;
 use super::occupants::Occupant;
 use super::presence::user;
 use super::step::RoomInputOutcome;
@@ -57,14 +58,15 @@ impl Room {
         let Some(Ok(to)) = to.filter(|_| invitations.len() <= MAX_INVITATIONS) else {
             return refuse(Condition::JidMalformed);
         };
+        self.screen(stanza, from, GuestEvent::Messages(to.len() as u64), step)?;
         for (to, invitation) in to.into_iter().zip(invitations) {
             let account = to.bare();
             // An invitation of a domain would make all its users members.
-            let is_domain = account.local().is_none() && !self.access.admits(&account);
-            if is_domain || self.access.affiliations.of(&account) == Affiliation::Outcast {
+            let is_domain = account.local().is_none() && self.access.is_outsider(&account);
+            if is_domain || self.access.affiliation_of(&account) == Affiliation::Outcast {
                 return refuse(Condition::Forbidden);
             }
-            if !self.access.admits(&account) {
+            if self.access.is_outsider(&account) {
                 self.access.check_has_space([&account])?;
                 let member = self.access.affiliations.get(&account);
                 let member = member.with(Affiliation::Member, Origin::Grant);
@@ -115,7 +117,7 @@ impl Room {
 
     /// Forwards a decline to the inviter.
     fn decline(
-        &self,
+        &mut self,
         stanza: &Stanza,
         from: &Jid,
         decline: &Element,
@@ -124,6 +126,11 @@ impl Room {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);
         };
+        // An invitee is no outsider. Others could send their text to a closed room, and use up its guests' limit.
+        if self.access.limits().guest_burst > 0 && self.access.is_outsider(&from.bare()) {
+            return refuse(Condition::Forbidden);
+        }
+        self.screen(stanza, from, GuestEvent::Messages(1), step)?;
         let mut decline = decline
             .clone()
             .with_attribute("from", from.bare().to_string());
@@ -137,7 +144,7 @@ impl Room {
             let named = self.occupants.named(inviter.resource().unwrap_or_default());
             step.fan_out(message, named.map(Occupant::jids).unwrap_or_default());
         } else if self.occupants.of_account(&account).next().is_some()
-            || self.access.is_insider(&self.requester(&inviter))
+            || self.access.notifies(self.requester(&inviter))
         {
             step.send(message.with_to(inviter));
         }

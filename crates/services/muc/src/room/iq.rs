@@ -53,6 +53,10 @@ impl Room {
             (AdHocCommandPayload::NAME, names::COMMANDS) if is_set => {
                 return self.execute(&payload, stanza, from, incoming.now, step);
             }
+            ("erase", ns::ERASE) if is_set && self.access.is_operator(from) => {
+                self.erase_listed(&payload, incoming, step);
+                return Ok(());
+            }
             ("vCard", ns::VCARD) if is_set => return self.set_card(&payload, stanza, from, step),
             ("vCard", ns::VCARD) => Some(self.card()),
             (_, mucsub::NAMESPACE) => {

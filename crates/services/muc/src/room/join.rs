@@ -5,6 +5,7 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 
 use super::followers::PresenceCause;
+use super::guest_limit::GuestEvent;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
@@ -46,7 +47,7 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from) {
             if occupant.nick() == nick {
                 let occupant = occupant.clone();
-                self.change_presence(&occupant, incoming, x.is_some(), step);
+                self.change_presence(&occupant, incoming, x.is_some(), step)?;
             } else {
                 self.change_nick(incoming, x.is_some(), step)?;
             }
@@ -73,6 +74,7 @@ impl Room {
         let password = x.child("password", ns::MUC).map(Element::text);
         self.access
             .check_may_join(&from.bare(), nick, password.as_deref(), &self.occupants)?;
+        self.screen(stanza, from, GuestEvent::Presence, step)?;
         if self.access.is_new {
             self.access.is_locked = self.shared_config.config.get().lock_new_rooms;
             // As in Prosody and ejabberd, a bookmark's password protects a temporary room that it creates again.
@@ -257,7 +259,7 @@ impl Room {
         incoming: IncomingRoomStanza<'_>,
         is_joining: bool,
         step: &mut RoomInputOutcome,
-    ) {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -265,19 +267,27 @@ impl Room {
             ..
         } = incoming;
         let Some(before) = occupant.clients.iter().find(|it| it.jid == *from) else {
-            return;
+            return Ok(());
         };
-        let client = OccupantClient {
+        let mut client = OccupantClient {
             presence: presence::sanitized(stanza.clone(), &self.jid),
             session,
             ..before.clone()
         };
+        if !presence::is_same(&before.presence, &client.presence) {
+            match self.screen(stanza, from, GuestEvent::Presence, step) {
+                // A rejoin always succeeds, but is no way around the screening of presence.
+                Err(_) if is_joining => client.presence = before.presence.clone(),
+                other => other?,
+            }
+        }
         if presence::is_same(&before.presence, &client.presence) && before.session == session {
-            return;
+            return Ok(());
         }
         write_occupant(occupant, &client, step);
         self.occupants.put(occupant.clone(), client);
         self.announce_client(from, PresenceCause::Update, is_joining, step);
+        Ok(())
     }
 }
 

@@ -5,6 +5,12 @@ use rookery_stanza::{PayloadName, Stanza, ns};
 
 use super::subject::is_subject_change;
 
+/// The size of the empty `<x/>` that marks a private message. A longer one may be an invitation.
+const EMPTY_X: usize = "<x xmlns='http://jabber.org/protocol/muc#user'></x>".len();
+
+/// Maximum size of the payloads of a [signal](is_signal), in bytes.
+const MAX_SIGNAL_BYTES: usize = 512;
+
 /// The places in which a room keeps a message. Each variant includes those above it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keeping {
@@ -43,6 +49,17 @@ impl Keeping {
             by_content
         }
     }
+}
+
+/// Whether a message is a chat state, a receipt or a marker, and has nothing that a client would show as text.
+pub(super) fn is_signal(message: &Stanza) -> bool {
+    let is_silent = |name: &PayloadName| match content(name) {
+        Content::Receipt | Content::Marker => true,
+        Content::Ephemeral => name.namespace() == ns::CHAT_STATES,
+        Content::Nothing => name.namespace() != crate::ns::USER || name.range().len() <= EMPTY_X,
+        _ => false,
+    };
+    message.payload().len() <= MAX_SIGNAL_BYTES && message.names().iter().all(is_silent)
 }
 
 fn content(name: &PayloadName) -> Content {

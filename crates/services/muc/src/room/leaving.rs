@@ -19,9 +19,12 @@ impl Room {
     pub(super) fn handle_leave(
         &mut self,
         from: &Jid,
-        goodbye: Stanza,
+        mut goodbye: Stanza,
         step: &mut RoomInputOutcome,
     ) {
+        if self.access.forbids(&goodbye) && self.is_screened(from) {
+            goodbye = presence::unavailable();
+        }
         self.remove_client(
             from,
             presence::sanitized(goodbye, &self.jid),

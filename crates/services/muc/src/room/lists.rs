@@ -205,7 +205,7 @@ impl Room {
                 (
                     it.nick().to_owned(),
                     it.account.clone(),
-                    self.access.affiliations.of(&it.account),
+                    self.access.affiliation_of(&it.account),
                 )
             })
             .collect();
@@ -217,7 +217,7 @@ impl Room {
             }
         }
         for (nick, user, before) in present {
-            if user == *account || self.access.affiliations.of(&user) != before {
+            if user == *account || self.access.affiliation_of(&user) != before {
                 self.apply_affiliation_to_occupant(&nick, before, decision, split);
             }
         }
@@ -229,7 +229,7 @@ impl Room {
     }
 
     /// Updates or removes an occupant whose affiliation has changed.
-    fn apply_affiliation_to_occupant(
+    pub(super) fn apply_affiliation_to_occupant(
         &mut self,
         nick: &str,
         before: Affiliation,
@@ -239,10 +239,11 @@ impl Room {
         let Some(occupant) = self.occupants.named(nick) else {
             return;
         };
-        let now = self.access.affiliations.of(&occupant.account);
+        let now = self.access.affiliation_of(&occupant.account);
         if !self.access.admits(&occupant.account) {
             let code = match now {
                 Affiliation::Outcast => status::BANNED,
+                _ if self.access.is_listed(&occupant.account) => status::BANNED,
                 _ => status::MEMBERSHIP_REVOKED,
             };
             let note = MucPresenceAnnotations {

@@ -40,7 +40,7 @@ impl Room {
         let is_away = |account: &&BareJid| {
             **account != sender.account
                 && !self.access.followers.gets_messages(account)
-                && self.access.is_insider(&self.requester(account.as_jid()))
+                && self.access.notifies(self.requester(account.as_jid()))
                 && self.occupants.of_account(account).next().is_none()
         };
         let away: Vec<Jid> = members

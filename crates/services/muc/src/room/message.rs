@@ -1,29 +1,19 @@
 //! XEP-0045 §7.4: groupchat messages.
 
-use std::collections::HashMap;
-
 use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::payload::retraction::RetractionRequest;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{
-    Condition, Jid, MessageType, Stanza, StanzaError, StanzaErrorType, StanzaType, ns as names,
-};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaType, ns as names};
 
-use super::keeping::Keeping;
+use super::guest_limit::GuestEvent;
+use super::keeping::{Keeping, is_signal};
 use super::occupants::Occupant;
 use super::presence::{is_reserved_namespace, occupant_id, user};
 use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomInputOutcome};
 use super::subject::is_subject_change;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
-
-/// An occupant may send a burst of this many seconds' worth of `muc.messages_per_second`.
-const BURST_SECONDS: u64 = 10;
-
-/// Limits each occupant's message rate. Maps each occupant id to the time, in unix milliseconds,
-/// from which that occupant may send a full burst again.
-#[derive(Debug, Default)]
-pub(super) struct MessageRateLimiter(HashMap<Box<str>, u64>);
 
 impl Room {
     pub(super) fn handle_message(
@@ -66,12 +56,21 @@ impl Room {
         let sender = self.sender_of(stanza, from)?;
         let is_subject = is_subject_change(stanza);
         self.access.check_may_speak(sender.role, is_subject)?;
-        let message = self.reflected(stanza, &sender);
+        self.screen(stanza, from, GuestEvent::Messages(1), step)?;
+        let mut message = self.reflected(stanza, &sender);
+        // Moderators can only retract a message that has a stanza id, and so is in the log.
+        if self.access.limits().keep_guest_messages
+            && message.has("no-store", names::HINTS)
+            && !is_signal(stanza)
+            && self.is_screened(from)
+        {
+            message.retain(|child| child.namespace() != names::HINTS);
+            message.append(ProcessingHint::NoPermanentStore.to_element());
+        }
         if is_subject {
             self.write_subject(&message, now, step);
-        } else {
-            self.check_message_rate(&sender, now)?;
         }
+        step.is_correction = message.has("replace", crate::ns::CORRECTION);
         step.retraction = own_retraction(&message, &sender, now);
         if let Some(retraction) = &step.retraction {
             self.remove_from_history(&retraction.id, retraction.sender.as_deref());
@@ -108,7 +107,7 @@ impl Room {
         let item = rookery_xml::Element::new("item", crate::ns::USER)
             .with_attribute(
                 "affiliation",
-                self.access.affiliations.of(&sender.account).as_str(),
+                self.access.affiliation_of(&sender.account).as_str(),
             )
             .with_attribute("jid", sender.account.to_string())
             .with_attribute("role", sender.role.as_str());
@@ -142,24 +141,6 @@ impl Room {
         });
         message.append(occupant_id(&sender.id));
         message
-    }
-
-    /// Enforces `muc.messages_per_second`.
-    fn check_message_rate(&mut self, sender: &Occupant, now: u64) -> StanzaHandlingResult {
-        let most = self.shared_config.config.get().messages_per_second;
-        let Some(cost) = 1000_u64.checked_div(most.into()) else {
-            return Ok(());
-        };
-        self.rate_limiter.0.retain(|_, next| *next > now);
-        let next = self.rate_limiter.0.entry(sender.id.clone()).or_insert(now);
-        if *next > now + BURST_SECONDS * 1000 {
-            let text = format!("more than {most} messages a second");
-            let error =
-                StanzaError::new(Condition::PolicyViolation).with_type(StanzaErrorType::Wait);
-            return Err(Box::new(error.with_text(text)));
-        }
-        *next += cost;
-        Ok(())
     }
 }
 

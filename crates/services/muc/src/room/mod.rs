@@ -3,8 +3,9 @@
 //! Each concern has its own file:
 //!
 //! * `access`: the rule for who may do what, which all others ask;
+//! * `screening`, `guest_limit`: the defences against spam;
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
-//! * `message`, `subject`, `private_message`, `history`, `keeping`: messages; `posting`: those of the administration API;
+//! * `message`, `subject`, `private_message`, `history`, `keeping`, `corrections`: messages; `posting`: those of the administration API;
 //! * `mentions`: notifications for absent members;
 //! * `followers`: MUC/Sub subscribers, and phones that are away;
 //! * `invitation`, `voice`, `registration`: users' requests to a room and its moderators;
@@ -20,11 +21,13 @@ mod client_tests;
 mod command_tests;
 mod commands;
 mod configuration;
+mod corrections;
 #[cfg(test)]
 mod disclosure_tests;
 mod disco;
 pub(crate) mod erasure;
 pub(crate) mod followers;
+mod guest_limit;
 mod hats;
 mod history;
 mod import;
@@ -47,6 +50,9 @@ pub(crate) mod record;
 mod registration;
 mod removal;
 mod roles;
+mod screening;
+#[cfg(test)]
+mod screening_tests;
 mod sessions;
 mod settings;
 mod step;
@@ -71,6 +77,7 @@ use crate::config::MucConfig;
 use crate::ns;
 pub(crate) use access::Origin;
 use access::{Access, AffiliationEntry, Requester};
+pub(crate) use corrections::MessageVersions;
 pub use followers::{RoomFollower, SubscriberEvent};
 pub(crate) use history::HistoryMessage;
 use history::{DiscussionHistory, HistoryLimits};
@@ -79,10 +86,11 @@ pub(crate) use keeping::Keeping;
 pub(crate) use moderation::{is_sent_by, tombstone};
 use occupants::{Occupant, Occupants};
 pub use removal::DeletedAuthor;
+pub use screening::RoomDefences;
 pub use settings::RoomSettings;
 pub use step::{
-    MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry, RoomEffect,
-    RoomInputOutcome,
+    ErasedMessages, MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry,
+    RoomEffect, RoomInputOutcome,
 };
 use subject::RoomSubject;
 
@@ -97,6 +105,8 @@ pub struct SharedRoomConfig {
     pub searchable: DomainSet,
     /// The accounts in `admin.accounts`, which may write to every room of their hosts.
     pub administrators: rookery_lifecycle::ReloadableSettings<Vec<BareJid>>,
+    /// The inputs of the defences against spam.
+    pub defences: RoomDefences,
 }
 
 /// A multi-user chat room, as a state machine without I/O.
@@ -123,14 +133,14 @@ pub struct Room {
     /// The vCard and the hash of its avatar (XEP-0486).
     vcard: Option<vcard::RoomVCard>,
     hats: hats::RoomHats,
-    /// The time at which a user created the room by joining it, in unix milliseconds; 0 if unknown.
+    /// The time at which the room was created, in unix milliseconds; 0 if unknown.
     /// Distinguishes the room from an earlier one of the same name.
     pub(crate) created: u64,
     /// Set for a room that came from Prosody, so that its occupant ids stay the same.
     occupant_id_salt: Option<String>,
     /// The stored removal records that are still to be applied.
     removal_records: Vec<rookery_storage::AccountRecord>,
-    rate_limiter: message::MessageRateLimiter,
+    limits: screening::RateLimits,
     /// The room's delivery progress record: up to when its stanzas were delivered, and which node
     /// hosts the room. It may not have been written to the store yet.
     pub(crate) checkpoint: record::RoomDeliveryProgressRecord,
@@ -174,18 +184,20 @@ impl Room {
             created: 0,
             occupant_id_salt: None,
             removal_records: Vec::new(),
-            rate_limiter: message::MessageRateLimiter::default(),
+            limits: screening::RateLimits::default(),
             checkpoint: record::RoomDeliveryProgressRecord::default(),
         }
     }
 
     /// Creates a room as [`new`](Self::new) does, with the options of `muc.default_options`.
     pub(crate) fn with_default_options(jid: BareJid, rules: Arc<SharedRoomConfig>) -> Self {
-        // The options were validated with the configuration.
-        let settings =
-            RoomSettings::from_options(&rules.config.get().default_options).unwrap_or_default();
+        let (config, mut settings) = (rules.config.snapshot(), RoomSettings::default());
         let mut room = Self::new(jid, rules);
-        room.access.settings = settings;
+        settings.access.allows_registration = room.access.limits().self_registration;
+        // The options were validated with the configuration.
+        room.access.settings = settings
+            .with_options(&config.default_options)
+            .unwrap_or_default();
         room
     }
 
@@ -204,6 +216,11 @@ impl Room {
         self.occupants.client_jids()
     }
 
+    /// Whether this client is in the room.
+    pub(crate) fn has_client(&self, client: &Jid) -> bool {
+        self.occupants.of(client).is_some()
+    }
+
     /// Whether the room is destroyed when its last occupant leaves.
     pub fn is_temporary(&self) -> bool {
         !self.access.settings.access.is_persistent
@@ -219,15 +236,23 @@ impl Room {
         self.access.settings.access.is_persistent = true;
         self.access.settings.about.name = name.unwrap_or_default();
         self.access.is_locked = false;
-        self.store_new(owner, step);
-    }
-
-    /// Writes the first records of a new room.
-    fn store_new(&mut self, owner: Option<&BareJid>, step: &mut RoomInputOutcome) {
-        self.access.is_new = false;
         if let Some(owner) = owner {
             let owned = AffiliationEntry::default().with(Affiliation::Owner, Origin::Grant);
             self.access.write_affiliation(owner, owned, step);
+        }
+        self.store_new(None, step);
+    }
+
+    /// Writes the first records of a new room. The user who creates it becomes its owner.
+    fn store_new(&mut self, creator: Option<&BareJid>, step: &mut RoomInputOutcome) {
+        self.access.is_new = false;
+        if let Some(creator) = creator {
+            let owned = AffiliationEntry {
+                affiliation: Affiliation::Owner,
+                is_creator: self.access.room_limit(creator).is_some(),
+                ..AffiliationEntry::default()
+            };
+            self.access.write_affiliation(creator, owned, step);
         }
         self.write_settings(step);
     }
@@ -320,15 +345,20 @@ impl Room {
                 .unwrap_or(0),
             now,
         };
-        let refused = match stanza.kind {
+        let has_removed = !self.access.has_current_rules() && self.reload_rules(&mut step);
+        let refused = self.check_not_listed(&stanza, &from, &mut step);
+        let refused = refused.and_then(|()| match stanza.kind {
             StanzaType::Presence(kind) => self.handle_presence(kind, incoming, &mut step),
             StanzaType::Message(_) => self.handle_message(incoming, &mut step),
             StanzaType::Iq(_) => self.handle_iq(incoming, &mut step),
-        };
+        });
         if let Err(error) = refused {
             self.refuse(&stanza, *error, &mut step);
         }
         self.end_lapsed_memberships(&mut step);
+        if has_removed {
+            self.destroy_if_empty(&self.jid.to_jid(), &mut step);
+        }
         step
     }
 

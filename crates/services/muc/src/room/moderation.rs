@@ -75,14 +75,28 @@ impl Room {
         step
     }
 
-    /// Removes a retracted message from the discussion history. If `sender` is set, the message is
-    /// removed only if its author has that occupant id.
+    /// Removes a retracted message and its other versions from the discussion history. If `sender` is set, the message
+    /// is removed only if its author has that occupant id.
     pub(super) fn remove_from_history(&mut self, id: &str, sender: Option<&str>) {
-        self.history.remove_matching(|message| {
+        self.history.remove_versions(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
             own.is_some_and(|own| own.attribute("id") == Some(id))
                 && sender.is_none_or(|sender| is_sent_by(message, sender))
         });
+    }
+}
+
+impl ModerationRequest {
+    /// The same moderation for another version of the message (XEP-0308), without a request to answer.
+    pub(crate) fn of_version(&self, id: &str) -> Option<Self> {
+        let retract = self.notice.child("retract", names::RETRACTION).ok()??;
+        let moderated = retract.child("moderated", ns::MODERATION)?;
+        let reason = retract.child("reason", names::RETRACTION).cloned();
+        Some(Self {
+            request: None,
+            notice: notice(&self.notice.from.as_ref()?.bare(), id, moderated, reason),
+            by: self.by.clone(),
+        })
     }
 }
 

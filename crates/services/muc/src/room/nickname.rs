@@ -1,6 +1,7 @@
 //! XEP-0045 §7.6: nickname changes.
 
 use super::followers::PresenceCause;
+use super::guest_limit::GuestEvent;
 use super::join::write_occupant;
 use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
@@ -28,6 +29,7 @@ impl Room {
         let nick = to.resource().unwrap_or_default();
         self.access
             .check_may_rename(&self.requester(from), nick, &self.occupants)?;
+        self.screen(stanza, from, GuestEvent::Presence, step)?;
         let Some((left, mut client)) = self.occupants.remove(from) else {
             return Ok(());
         };

@@ -146,7 +146,7 @@ impl Room {
     }
 
     fn item(&self, occupant: &Occupant, role: Role) -> Element {
-        let affiliation = self.access.affiliations.of(&occupant.account);
+        let affiliation = self.access.affiliation_of(&occupant.account);
         Element::new("item", ns::USER)
             .with_attribute("affiliation", affiliation.as_str())
             .with_attribute("role", role.as_str())

@@ -3,6 +3,7 @@
 use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
+use super::guest_limit::GuestEvent;
 use super::step::RoomInputOutcome;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::ns;
@@ -24,6 +25,7 @@ impl Room {
             return refuse(Condition::ItemNotFound);
         };
         self.access.check_may_whisper(sender.role, recipient.role)?;
+        self.screen(stanza, from, GuestEvent::Messages(1), step)?;
         let mut to = recipient.jids();
         to.extend(to.is_empty().then(|| recipient.account.to_jid()));
         let mut message = self.reflected(stanza, sender);

@@ -92,6 +92,8 @@ pub(crate) struct AffiliationRecord {
     notifies_all: bool,
     #[prost(bool, tag = "6")]
     is_registration: bool,
+    #[prost(bool, tag = "7")]
+    is_creator: bool,
 }
 
 /// A client in the room, stored so that it stays joined if the room's node fails.
@@ -309,6 +311,7 @@ impl AffiliationRecord {
             is_registration: entry.origin == Origin::Registration,
             role: entry.role.map(|it| it.as_str().to_owned()),
             notifies_all: entry.notifies_all,
+            is_creator: entry.is_creator,
         }
     }
 
@@ -327,6 +330,7 @@ impl AffiliationRecord {
             reason: self.reason.filter(|_| origin == Origin::Grant),
             role: self.role.and_then(|it| Role::from_name(&it)),
             notifies_all: self.notifies_all,
+            is_creator: self.is_creator,
         }
     }
 }

@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use super::access::{AffiliationEntry, Origin};
+use super::guest_limit::GuestEvent;
 use super::step::RoomInputOutcome;
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
@@ -90,6 +91,7 @@ impl Room {
         };
         let nick = address.resource().unwrap_or_default();
         let registration = MemberRegistration { nick, notifies_all };
+        self.screen(request, from, GuestEvent::Request, step)?;
         if self.access.needs_approval(&user) {
             self.request_registration_approval(&account, registration, step);
             step.send(request.result_reply(None));

@@ -31,7 +31,7 @@ impl Room {
         }
         let items = self.occupants.clients().filter(|(it, _)| it.role == role);
         let items = items.map(|(occupant, client)| {
-            let affiliation = self.access.affiliations.of(&occupant.account);
+            let affiliation = self.access.affiliation_of(&occupant.account);
             Element::new("item", ns::ADMIN)
                 .with_attribute("affiliation", affiliation.as_str())
                 .with_attribute("jid", client.jid.to_string())

@@ -139,6 +139,7 @@ mod tests {
             secret: vec![7; 32],
             searchable: rookery_lifecycle::DomainSet::default(),
             administrators: rookery_lifecycle::ReloadableSettings::default(),
+            defences: crate::room::RoomDefences::default(),
         };
         Room::new(
             Jid::parse("cave@rooms.example").unwrap().bare(),

@@ -25,6 +25,10 @@ pub struct RoomInputOutcome {
     pub destroys: bool,
     /// Whether a subscription ends or changes. No later message may be archived before that is stored.
     pub(crate) ends_subscription: bool,
+    /// Whether the message is a correction. A retraction that follows must find it in the log.
+    pub(crate) is_correction: bool,
+    /// Whether a defence against spam has refused the stanza.
+    pub(crate) refuses_spam: bool,
 }
 
 /// A message to append to the room's archive, with its sender.
@@ -95,7 +99,7 @@ pub enum RoomEffect {
     },
     /// Retracts an archived message at a moderator's request (XEP-0425), and then answers the request.
     Moderate(MessageRetraction, Box<ModerationRequest>),
-    /// Removes all messages of one user from the archive.
+    /// Removes messages from the archive.
     Erase(Box<MessageErasureRequest>),
     /// Removes the messages of a deleted account from the archive, without notifying the occupants.
     EraseDeleted(DeletedAuthor),
@@ -123,11 +127,22 @@ pub struct ModerationRequest {
     pub by: Jid,
 }
 
-/// A request to erase all archived messages of one user.
+/// The messages that an erasure covers.
+#[derive(Debug)]
+pub enum ErasedMessages {
+    /// All of the author with this occupant id.
+    Author(Box<str>),
+    /// Those with these ids.
+    Listed(Vec<StoredMessageId>),
+}
+
+/// A request to erase archived messages.
 #[derive(Debug)]
 pub struct MessageErasureRequest {
-    /// The author's occupant id.
-    pub occupant: Box<str>,
+    /// The messages to erase.
+    pub messages: ErasedMessages,
+    /// For how many of the newest the occupants get a retraction.
+    pub announced: usize,
     /// The tombstone that replaces each message.
     pub tombstone: rookery_xml::Element,
     /// The `<moderated/>` element (XEP-0425) that tells the occupants who erased the messages.

@@ -118,6 +118,7 @@ impl TestRoom {
             secret: vec![7; 32],
             searchable: DomainSet::default(),
             administrators: rookery_lifecycle::ReloadableSettings::default(),
+            defences: RoomDefences::default(),
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {

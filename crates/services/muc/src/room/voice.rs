@@ -3,6 +3,7 @@
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
+use super::guest_limit::GuestEvent;
 use super::step::RoomInputOutcome;
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
@@ -31,7 +32,7 @@ impl Room {
             Some(ns::REQUEST) if form.value(ALLOW).is_some() => {
                 self.decide_voice(&form, from, step)
             }
-            Some(ns::REQUEST) => self.handle_voice_request(&form, from, step),
+            Some(ns::REQUEST) => self.handle_voice_request(stanza, &form, from, step),
             Some(ns::REGISTER_FORM) => self.decide_registration(&form, from, step),
             _ => return Ok(false),
         }?;
@@ -39,12 +40,13 @@ impl Room {
     }
 
     fn handle_voice_request(
-        &self,
+        &mut self,
+        stanza: &Stanza,
         form: &DataForm,
         from: &Jid,
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
-        let asker = self.occupant(from)?;
+        let asker = self.occupant(from)?.clone();
         if form.value(ROLE) != Some(Role::Participant.as_str()) {
             return refuse(Condition::BadRequest);
         }
@@ -54,6 +56,7 @@ impl Room {
         if asker.role != Role::Visitor {
             return Ok(()); // The occupant already has voice.
         }
+        self.screen(stanza, from, GuestEvent::Messages(1), step)?;
         let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
         let role = field(ROLE, FormFieldType::ListSingle, "Requested role");
         let form = DataForm::of_kind(FormType::Form, ns::REQUEST)
@@ -83,7 +86,7 @@ impl Room {
         let message = message.with_payload(form.to_element());
         let who = self.occupants.clients();
         let who =
-            who.filter(|(it, _)| can_decide(it.role, self.access.affiliations.of(&it.account)));
+            who.filter(|(it, _)| can_decide(it.role, self.access.affiliation_of(&it.account)));
         step.fan_out(message, who.map(|(_, client)| client.jid.clone()).collect());
     }
 

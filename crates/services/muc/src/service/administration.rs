@@ -231,12 +231,17 @@ impl MucService {
             .map_err(|_| RoomAdminError::TimedOut)?
     }
 
-    /// Erases all messages of an account in a room, and returns their number.
+    /// Erases all messages of an account, or of a domain and its users, in a room, and returns their number.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
     pub async fn erase(&self, room: &BareJid, user: &BareJid) -> Result<usize, RoomAdminError> {
         let id = self.read_served(room).await?.occupant_id(user);
+        if user.local().is_none() {
+            return self
+                .erase_authors(room, 0, |it| it.domain() == user.domain())
+                .await;
+        }
         let store = &self.context()?.store;
         let said = store.messages_by(room, &id).await?.len();
         if said == 0 {
@@ -355,7 +360,11 @@ impl MucService {
 
     /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
     /// the store for the result.
-    fn send_request(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
+    pub(super) fn send_request(
+        &self,
+        room: &BareJid,
+        query: Element,
+    ) -> Result<(), RoomAdminError> {
         self.send(operator_request(room, IqType::Set, query)?, None)
     }
 

@@ -61,7 +61,7 @@ async fn erase_all(
         after = page.rows.last().map(|row| row.id);
         for row in page.rows {
             if is_by_any(&row, authors) {
-                store.replace(room, row, None, stone.clone()).await?;
+                store.replace(room, row, stone.clone()).await?;
             }
         }
         if page.is_last || after.is_none() {

@@ -3,7 +3,8 @@
 use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ForeignArchiveId, MessageLogPagingExt as _, MessageRetention, MessageRow,
+    ArchiveFilter, ArchivePageDirection, ArchiveRange, ForeignArchiveId, MessageLogPagingExt as _,
+    MessageRetention, MessageRow, PAGE_BYTES,
 };
 use rookery_storage::record::VersionedRecord as _;
 use rookery_xml::Element;
@@ -12,25 +13,43 @@ use super::store::{PAGE_SIZE, RoomStore};
 use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::ns;
 use crate::room::record::RoomConfigRecord;
-use crate::room::{MessageErasureRequest, MessageRetraction, ModerationRequest, is_sent_by};
+use crate::room::{
+    ErasedMessages, MessageErasureRequest, MessageRetraction, MessageVersions, ModerationRequest,
+    is_sent_by,
+};
 
-/// Handles the result of a moderator's retraction: whether the message was found.
+/// How many pages of later messages an author's own retraction searches for corrections. The room waits meanwhile.
+const MAX_PAGES_FOR_AUTHOR: usize = 4;
+
+/// For how many other versions of a moderated message the occupants get a retraction.
+const MAX_ANNOUNCED_VERSIONS: usize = 100;
+
+/// Handles the result of a moderator's retraction: the ids of the message's other versions, if it was found.
 pub(super) fn moderated(
     home: &mut LoadedRoom,
     id: &str,
-    found: &Result<bool, StoreError>,
+    found: Result<Option<Vec<Box<str>>>, StoreError>,
     moderation: ModerationRequest,
-) -> RoomWritesAndActions {
+) -> Vec<RoomWritesAndActions> {
     let condition = match found {
-        Ok(true) => {
-            let step = home.room.finish_moderation(id, moderation);
-            return home.wrap_step(step);
+        Ok(Some(versions)) => {
+            let versions = versions.iter().rev().take(MAX_ANNOUNCED_VERSIONS);
+            let mut all: Vec<_> = versions
+                .filter_map(|it| Some((&**it, moderation.of_version(it)?)))
+                .collect();
+            all.insert(0, (id, moderation));
+            let finish = |(id, moderation)| {
+                let step = home.room.finish_moderation(id, moderation);
+                home.wrap_step(step)
+            };
+            return all.into_iter().map(finish).collect();
         }
-        Ok(false) => Condition::ItemNotFound,
+        Ok(None) => Condition::ItemNotFound,
         Err(_) => Condition::ResourceConstraint,
     };
     let request = moderation.request;
-    RoomWritesAndActions::reply(request.and_then(|it| it.error_reply(&condition.into())))
+    let reply = request.and_then(|it| it.error_reply(&condition.into()));
+    vec![RoomWritesAndActions::reply(reply)]
 }
 
 /// Handles the result of erasing a user's messages.
@@ -54,20 +73,82 @@ pub(super) fn erased(
     }
 }
 
+/// Whether a stored message has been retracted or erased. A user can add `<retracted/>` to a message, but cannot leave
+/// out the `<x/>` with the real JID.
+pub(super) fn is_tombstone(row: &MessageRow) -> bool {
+    Stanza::parse_trusted(row.payload.clone())
+        .is_ok_and(|it| it.has("retracted", names::RETRACTION) && !it.has("x", ns::USER))
+}
+
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Replaces a message with a tombstone. False if it does not exist, or is from another sender.
+    /// Replaces a message and its other versions (XEP-0308) with tombstones, and returns the archive ids of those
+    /// versions. `None` if the message does not exist, or is from another sender.
     pub(super) async fn retract(
         &self,
         room: &BareJid,
         retraction: MessageRetraction,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Vec<Box<str>>>, StoreError> {
+        let (sender, tombstone) = (retraction.sender.as_deref(), retraction.tombstone);
         let Some(row) = self.find(room, &retraction.id).await? else {
-            return Ok(false);
+            return Ok(None);
         };
-        let sender = retraction.sender.as_deref();
-        self.replace(room, row, sender, retraction.tombstone).await
+        let message = Stanza::parse_trusted(row.payload.clone()).ok();
+        let Some(message) = message.filter(|it| sender.is_none_or(|id| is_sent_by(it, id))) else {
+            return Ok(None);
+        };
+        let (mut ids, pages) = (
+            Vec::new(),
+            sender.map_or(usize::MAX, |_| MAX_PAGES_FOR_AUTHOR),
+        );
+        // The named message comes last, because a retry needs it to find the others.
+        for version in self.other_versions(room, row.id, &message, pages).await? {
+            ids.push(version.archive_id());
+            self.replace(room, version, tombstone.clone()).await?;
+        }
+        Ok(self.replace(room, row, tombstone).await?.then_some(ids))
+    }
+
+    /// Finds the other versions of a message: in the archive's page before it, and in as many `pages` after it.
+    async fn other_versions(
+        &self,
+        room: &BareJid,
+        id: StoredMessageId,
+        message: &Stanza,
+        pages: usize,
+    ) -> Result<Vec<MessageRow>, StoreError> {
+        let Some(mut versions) = MessageVersions::of(message) else {
+            return Ok(Vec::new());
+        };
+        let parse = |row: &MessageRow| Stanza::parse_trusted(row.payload.clone());
+        let mut found = Vec::new();
+        if versions.lacks_original() {
+            let earlier = ArchiveRange {
+                with_undelivered: false,
+                ..ArchiveRange::for_delivery(room, None, Some(id))
+            };
+            let end = ArchivePageDirection::Newest;
+            found = earlier
+                .scan(&*self.log, end, PAGE_SIZE, PAGE_BYTES)
+                .await?
+                .rows;
+            found.sort_by_key(|it| std::cmp::Reverse(it.id));
+            found.retain(|row| parse(row).is_ok_and(|it| versions.add_earlier(&it)));
+            found.retain(|row| !is_tombstone(row));
+        }
+        let mut after = Some(id);
+        for _ in 0..pages {
+            let mut page = self.read_after(room, after).await?;
+            after = page.rows.last().map(|row| row.id);
+            page.rows
+                .retain(|row| parse(row).is_ok_and(|it| versions.add_later(&it)));
+            found.append(&mut page.rows);
+            if page.is_last || after.is_none() {
+                break;
+            }
+        }
+        Ok(found)
     }
 
     /// Reads a message by its own id, or else by the id that it had on another server.
@@ -85,7 +166,7 @@ impl RoomStore {
         Ok(None)
     }
 
-    async fn row(
+    pub(super) async fn row(
         &self,
         room: &BareJid,
         id: StoredMessageId,
@@ -96,17 +177,14 @@ impl RoomStore {
         }
     }
 
-    /// Replaces a message with a tombstone, unless `sender` is set and did not write it.
+    /// Replaces a message with a tombstone.
     pub(super) async fn replace(
         &self,
         room: &BareJid,
         row: MessageRow,
-        sender: Option<&str>,
         tombstone: Element,
     ) -> Result<bool, StoreError> {
-        let original = Stanza::parse_trusted(row.payload).ok();
-        let Some(original) = original.filter(|it| sender.is_none_or(|id| is_sent_by(it, id)))
-        else {
+        let Ok(original) = Stanza::parse_trusted(row.payload) else {
             return Ok(false);
         };
         let mut stone = Stanza::message(MessageType::Groupchat);
@@ -127,16 +205,23 @@ impl RoomStore {
         room: &BareJid,
         id: &str,
     ) -> Result<Vec<StoredMessageId>, StoreError> {
+        self.select(room, None, |it| is_sent_by(it, id)).await
+    }
+
+    /// The ids of the matching messages behind `after` that are not retracted.
+    pub(super) async fn select(
+        &self,
+        room: &BareJid,
+        mut after: Option<StoredMessageId>,
+        is_meant: impl Fn(&Stanza) -> bool,
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         let mut said = Vec::new();
-        let mut after = None;
         loop {
             let page = self.read_after(room, after).await?;
             after = page.rows.last().map(|row| row.id);
             for row in page.rows {
-                let message = Stanza::parse_trusted(row.payload);
-                if message
-                    .is_ok_and(|it| is_sent_by(&it, id) && !it.has("retracted", names::RETRACTION))
-                {
+                let message = Stanza::parse_trusted(row.payload.clone());
+                if message.is_ok_and(|it| is_meant(&it)) && !is_tombstone(&row) {
                     said.push(row.id);
                 }
             }
@@ -177,18 +262,22 @@ impl RoomStore {
         Ok(())
     }
 
-    /// Replaces all messages of an occupant with tombstones, and returns their archive ids, as clients see them.
+    /// Replaces messages with tombstones, and returns their archive ids, as clients see them.
     pub(super) async fn erase(
         &self,
         room: &BareJid,
-        id: &str,
+        messages: &ErasedMessages,
         tombstone: &Element,
     ) -> Result<Vec<Box<str>>, StoreError> {
         let mut erased = Vec::new();
-        for own in self.messages_by(room, id).await? {
+        let ids = match messages {
+            ErasedMessages::Author(id) => self.messages_by(room, id).await?,
+            ErasedMessages::Listed(ids) => ids.clone(),
+        };
+        for own in ids {
             if let Some(row) = self.row(room, own).await? {
                 erased.push(row.archive_id());
-                self.replace(room, row, Some(id), tombstone.clone()).await?;
+                self.replace(room, row, tombstone.clone()).await?;
             }
         }
         Ok(erased)
@@ -219,10 +308,11 @@ mod tests {
             sender: None,
             tombstone: Element::new("retracted", names::RETRACTION),
         };
-        assert!(!store.retract(&room, retraction("unknown")).await.unwrap());
+        assert_eq!(store.retract(&room, retraction("unknown")).await, Ok(None));
         for imported in rows.into_iter().map(|it| it.row) {
             let id = imported.archive_id();
-            assert!(store.retract(&room, retraction(&id)).await.unwrap(), "{id}");
+            let found = store.retract(&room, retraction(&id)).await.unwrap();
+            assert!(found.is_some(), "{id}");
             let row = store.row(&room, imported.id).await.unwrap().unwrap();
             let mut stanza = Stanza::parse_trusted(row.payload.clone()).unwrap();
             assert!(stanza.has("retracted", names::RETRACTION));

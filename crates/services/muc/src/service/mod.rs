@@ -4,12 +4,14 @@
 mod access_tests;
 mod administration;
 mod archive;
+mod creation;
 mod deleted_authors;
 mod domain;
 mod entity;
 mod erasure;
 mod fan_out;
 mod followers;
+mod lockdown;
 mod membership;
 mod opening;
 mod posting;
@@ -21,6 +23,7 @@ mod store;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
@@ -29,6 +32,7 @@ use rookery_delivery::{
     ResponsibleClusterNode, SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount,
     UnreachableReason,
 };
+use rookery_extension::VirtualHosts;
 use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of, is_service_of_component};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
@@ -38,10 +42,11 @@ use tokio::sync::Semaphore;
 
 use crate::config::{MucConfig, RoomCreationPolicy};
 use crate::metrics::MucMetrics;
-use crate::room::{SharedRoomConfig, record};
+use crate::room::{RoomDefences, SharedRoomConfig, record};
 pub use administration::RoomAdminError;
 use entity::RoomActorState;
 pub use followers::pending_room_messages;
+pub use lockdown::RoomLockdown;
 pub use membership::{RoomMembership, has_archive, rooms_of};
 use store::RoomStore;
 
@@ -59,6 +64,8 @@ pub struct MucDependencies {
     pub domains: DomainSet,
     /// The local hosts, whose users may create rooms.
     pub hosts: DomainSet,
+    /// The source of each host's `[abuse]` settings, and of the block lists.
+    pub host_table: ReloadableSettings<VirtualHosts>,
     /// The domains of the components that may create rooms.
     pub creator_components: Vec<String>,
     /// The domains of suspended hosts, and of their services and components.
@@ -89,6 +96,7 @@ struct MucSharedState {
     clock: Clock,
     metrics: MucMetrics,
     administrators: ReloadableSettings<Vec<BareJid>>,
+    defences: RoomDefences,
     /// The maximum number of rooms, by domain.
     room_quotas: ReloadableSettings<HashMap<String, u64>>,
     /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
@@ -115,6 +123,7 @@ struct RoomContext {
     hooks: Hooks,
     search: search::SearchState,
     erasure_turns: Semaphore,
+    creation_locks: creation::CreationLocks,
 }
 
 // === impl MucService ===
@@ -136,6 +145,7 @@ impl MucService {
             config,
             domains,
             hosts,
+            host_table,
             creator_components,
             suspended,
             searchable,
@@ -153,6 +163,10 @@ impl MucService {
                 clock,
                 metrics: MucMetrics::register(&registry),
                 administrators: ReloadableSettings::default(),
+                defences: RoomDefences {
+                    hosts: host_table,
+                    ..RoomDefences::default()
+                },
                 room_quotas: ReloadableSettings::default(),
                 credit: SenderCredit::new(NO_LOAD),
                 fan_out: fan_out::FanOutBudget::default(),
@@ -193,6 +207,7 @@ impl MucService {
             store: RoomStore { store, log },
             search: search::SearchState::default(),
             erasure_turns: Semaphore::new(deleted_authors::MAX_CONCURRENT_PAGES),
+            creation_locks: creation::CreationLocks::default(),
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
@@ -202,8 +217,10 @@ impl MucService {
                 secret,
                 searchable: self.shared.searchable.clone(),
                 administrators: self.shared.administrators.clone(),
+                defences: self.shared.defences.clone(),
             }),
         });
+        self.shared.note_disruption();
         let homes = ServiceActors::new(environment);
         let running = self
             .running
@@ -243,6 +260,11 @@ impl MucSharedState {
             RoomCreationPolicy::Accounts => self.hosts.contains(jid.domain()),
             RoomCreationPolicy::Nobody => false,
         }
+    }
+
+    /// Notes that sessions may have ended, so that their users may rejoin in numbers.
+    fn note_disruption(&self) {
+        (self.defences.disrupted_at).store(self.clock.unix_millis(), Ordering::Relaxed);
     }
 
     /// Creates the flow control permit, which every routed stanza must carry, for a stanza that the MUC service sends
@@ -324,6 +346,7 @@ impl DomainService for MucService {
     }
 
     fn nodes_changed(&self) {
+        self.shared.note_disruption();
         if let Some(running) = self.running.get() {
             running.homes.nodes_changed();
             if !running.homes.is_stopping() {

@@ -63,6 +63,7 @@ impl MucService {
         }
         let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
         let mut step = RoomInputOutcome::default();
+        new.created = self.shared.clock.unix_millis();
         new.create_persistent(owner, name, &mut step);
         if let Some(form) = form {
             let query = Element::new("query", ns::OWNER).with_child(form.to_element());

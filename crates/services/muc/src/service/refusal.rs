@@ -1,18 +1,18 @@
 //! Error replies for a room that does not exist or cannot be loaded.
 
 use rookery_stanza::payload::room_update::parse_follow_request;
-use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
+use rookery_stanza::{Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 
 use crate::ns;
 
 /// Builds the error reply to a stanza that a room did not handle. `None` for stanzas that must not be answered.
-pub(super) fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
+pub(super) fn refusal(stanza: &Stanza, error: impl Into<StanzaError>) -> Option<Stanza> {
     if matches!(stanza.kind, StanzaType::Presence(kind) if kind != PresenceType::Available) {
         return None;
     }
     let room = stanza.to.as_ref()?.bare().to_jid();
-    let mut reply = stanza.error_reply(&StanzaError::from(condition).with_by(room))?;
+    let mut reply = stanza.error_reply(&error.into().with_by(room))?;
     if let StanzaType::Presence(_) = reply.kind {
         reply.append(Element::new("x", ns::MUC));
     }

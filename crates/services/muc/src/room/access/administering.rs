@@ -26,7 +26,9 @@ impl Access {
             if *account == by.account {
                 return refuse(Condition::Conflict); // §9.1
             }
-            if own != Affiliation::Owner && other >= Affiliation::Admin {
+            if (own != Affiliation::Owner && other >= Affiliation::Admin)
+                || self.owns_by_office(account)
+            {
                 return refuse(Condition::NotAllowed); // §9.1
             }
         }
@@ -122,7 +124,7 @@ impl Access {
         let Some(target) = target else {
             return refuse(Condition::ItemNotFound);
         };
-        let (own, other) = (by.affiliation, self.affiliations.of(&target.account));
+        let (own, other) = (by.affiliation, self.affiliation_of(&target.account));
         let is_storable = self.settings.messaging.is_moderated && role < Role::Moderator;
         if target.clients.is_empty() && role != Role::None && !is_storable {
             return refuse(Condition::NotAcceptable);

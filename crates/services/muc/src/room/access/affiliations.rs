@@ -29,6 +29,8 @@ pub(crate) struct AffiliationEntry {
     pub(crate) role: Option<Role>,
     /// Whether the user asked to be notified of every room message while not in the room.
     pub(crate) notifies_all: bool,
+    /// Whether the room counts against this user's limit. Giving the room away does not change that.
+    pub(crate) is_creator: bool,
 }
 
 /// The cause of an entry's affiliation. A membership through a domain has no entry of its own.
@@ -76,6 +78,23 @@ impl RoomAffiliations {
     pub(crate) fn own(&self, account: &BareJid) -> (Affiliation, Origin) {
         let entry = self.list.get(account);
         entry.map_or_else(Default::default, |it| (it.affiliation, it.origin))
+    }
+
+    /// Whether the account is a member only by its own registration.
+    pub(crate) fn is_self_made(&self, account: &BareJid) -> bool {
+        let shared = || {
+            self.list
+                .get(account.domain())
+                .map(|it| (it.affiliation, it.origin))
+        };
+        self.own(account).1 == Origin::Registration
+            && shared() != Some((Affiliation::Member, Origin::Grant))
+    }
+
+    /// All accounts that are members only by their own registration.
+    pub(crate) fn self_made(&self) -> Vec<BareJid> {
+        let accounts = self.list.keys().filter(|it| self.is_self_made(it));
+        accounts.cloned().collect()
     }
 
     /// The affiliation entry for exactly this JID. The entry of its domain is not considered.

@@ -86,7 +86,7 @@ impl Access {
     /// The entry that makes an operator's subscriber a member; `None` if the user needs none, or is banned.
     pub(in crate::room) fn admission(&self, account: &BareJid) -> Option<AffiliationEntry> {
         let is_needed = self.settings.access.is_members_only
-            && self.affiliations.of(account) == Affiliation::None;
+            && self.affiliation_of(account) == Affiliation::None;
         let entry = || self.affiliations.get(account);
         is_needed.then(|| entry().with(Affiliation::Member, Origin::Subscription))
     }

@@ -2,13 +2,14 @@
 //!
 //! Every route asks [`Access`]. An account cannot ask a room, so it reads its follower record, which only [`Access`]
 //! writes. This file decides on joining and speaking, `reading` on disclosure, and `administering` on changes of others'
-//! rights. `membership` changes the affiliations and followers.
+//! rights. `membership` changes the affiliations and followers. `standing` adds the server's administrators and block lists.
 
 mod administering;
 mod affiliations;
 mod followers;
 mod membership;
 mod reading;
+mod standing;
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use crate::affiliation::{Affiliation, Role};
 use affiliations::RoomAffiliations;
 pub(crate) use affiliations::{AffiliationEntry, Origin};
 use followers::Followers;
+use standing::ServerRules;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
 const EXTRA_ADMIN_SLOTS: usize = 100;
@@ -31,6 +33,7 @@ pub(crate) struct Access {
     /// The room's domain, from which operators send requests.
     service: Box<str>,
     shared: Arc<SharedRoomConfig>,
+    rules: ServerRules,
     pub(super) settings: RoomSettings,
     pub(crate) affiliations: RoomAffiliations,
     pub(crate) followers: Followers,
@@ -60,6 +63,7 @@ impl Access {
     pub(super) fn new(room: &BareJid, shared: Arc<SharedRoomConfig>) -> Self {
         Self {
             service: room.domain().into(),
+            rules: ServerRules::current(room.domain(), &shared),
             shared,
             settings: RoomSettings::default(),
             affiliations: RoomAffiliations::default(),
@@ -80,7 +84,7 @@ impl Access {
             affiliation: if is_operator {
                 Affiliation::Owner
             } else {
-                self.affiliations.of(&account)
+                self.affiliation_of(&account)
             },
             role: occupant.or_else(absent).unwrap_or_default(),
             is_occupant: occupant.is_some(),
@@ -95,37 +99,37 @@ impl Access {
         jid.as_str() == &*self.service
     }
 
-    /// Whether the account is in `admin.accounts`, and this room service is directly below its host.
-    pub(super) fn is_administrator(&self, account: &BareJid) -> bool {
-        let host = self.service.split_once('.').map(|(_, parent)| parent);
-        host == Some(account.domain()) && self.shared.administrators.get().contains(account)
+    /// Whether a user is not banned, listed or shut out of a members-only room. Occupants and followers must stay so.
+    pub(super) fn admits(&self, account: &BareJid) -> bool {
+        !self.is_outsider(account) && !self.is_listed(account)
     }
 
-    /// Whether a user is neither banned nor shut out of a members-only room. Occupants and followers must stay so.
-    pub(super) fn admits(&self, account: &BareJid) -> bool {
-        match self.affiliations.of(account) {
-            Affiliation::Outcast => false,
-            Affiliation::None => !self.settings.access.is_members_only,
-            _ => true,
+    /// Whether a user is banned, or lacks the membership that the room requires.
+    pub(crate) fn is_outsider(&self, account: &BareJid) -> bool {
+        match self.affiliation_of(account) {
+            Affiliation::Outcast => true,
+            Affiliation::None => self.settings.access.is_members_only,
+            _ => false,
         }
     }
 
     /// Checks whether the user may join or subscribe.
     fn check_may_enter(&self, account: &BareJid, password: Option<&str>) -> StanzaHandlingResult {
         self.check_may_see_room(account)?;
-        if !self.admits(account) {
+        if self.is_outsider(account) {
             return refuse(Condition::RegistrationRequired); // §7.2.6
         }
         let required = self.settings.access.password.as_deref();
-        if required.is_some() && required != password {
+        if required.is_some() && required != password && !self.owns_by_office(account) {
             return refuse(Condition::NotAuthorized); // §7.2.5
         }
         Ok(())
     }
 
     fn check_may_see_room(&self, account: &BareJid) -> StanzaHandlingResult {
-        match self.affiliations.of(account) {
+        match self.affiliation_of(account) {
             Affiliation::Outcast => refuse(Condition::Forbidden), // §7.2.7
+            _ if self.is_listed(account) => refuse(Condition::Forbidden),
             Affiliation::Owner => Ok(()),
             _ if self.is_locked && !self.is_new => refuse(Condition::ItemNotFound), // §7.2.10
             _ => Ok(()),
@@ -148,7 +152,7 @@ impl Access {
             .access
             .max_occupants
             .map_or(most, |it| it.min(most));
-        if self.affiliations.of(account) >= Affiliation::Admin {
+        if self.affiliation_of(account) >= Affiliation::Admin {
             most += EXTRA_ADMIN_SLOTS;
         }
         if occupants.len() >= most && occupants.named(nick).is_none() {
@@ -254,7 +258,7 @@ impl Access {
 
     /// The role that follows from the affiliation alone (§5.1.2).
     pub(super) fn usual_role(&self, account: &BareJid) -> Role {
-        let affiliation = self.affiliations.of(account);
+        let affiliation = self.affiliation_of(account);
         affiliation.initial_role(self.settings.messaging.mutes_guests())
     }
 

@@ -16,6 +16,12 @@ impl Access {
         user.is_occupant || user.is_subscriber || user.affiliation >= required
     }
 
+    /// Whether the room passes messages on to the user, who may be absent. An administrator's office is no reason to.
+    pub(in crate::room) fn notifies(&self, mut user: Requester) -> bool {
+        user.affiliation = self.affiliations.of(&user.account);
+        self.is_insider(&user) && !self.is_listed(&user.account)
+    }
+
     /// Whether the user could join the room without being a member and without a password.
     fn is_open_to(&self, user: &Requester) -> bool {
         let access = &self.settings.access;
@@ -63,7 +69,7 @@ impl Access {
 
     /// Whether a subscriber's events have real JIDs.
     pub(in crate::room) fn shows_jids_to_subscriber(&self, account: &BareJid) -> bool {
-        self.settings.visibility.shows_jids || self.affiliations.of(account) >= Affiliation::Admin
+        self.settings.visibility.shows_jids || self.affiliation_of(account) >= Affiliation::Admin
     }
 
     /// Whether the presence of this role is broadcast.

@@ -7,6 +7,7 @@ use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, Stanz
 use rookery_xml::Element;
 
 use crate::room::access::Access;
+use crate::room::guest_limit::GuestEvent;
 use crate::room::join::is_visible;
 use crate::room::step::{RoomEffect, RoomInputOutcome};
 use crate::room::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
@@ -67,7 +68,7 @@ impl Room {
             incoming.stanza.kind == StanzaType::Iq(IqType::Set),
         );
         let answer = match (request.name(), is_set) {
-            ("subscribe", true) => Some(self.subscribe(request, from, step)?),
+            ("subscribe", true) => Some(self.subscribe(request, incoming, step)?),
             ("unsubscribe", true) => {
                 self.unsubscribe(&self.requested_user(request, from)?, step);
                 None
@@ -92,10 +93,10 @@ impl Room {
     fn subscribe(
         &mut self,
         request: &Element,
-        from: &Jid,
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomInputOutcome,
     ) -> Result<Element, Box<StanzaError>> {
-        let nick = requested_nick(request, &self.jid)?;
+        let (from, nick) = (incoming.from, requested_nick(request, &self.jid)?);
         if self.access.is_new && request.attribute("jid").is_none() {
             (
                 self.access.is_locked,
@@ -109,6 +110,14 @@ impl Room {
         self.access
             .check_may_subscribe(&by, &account, password, admit)?;
         self.access.check_nick(&account, &nick, &self.occupants)?;
+        // Apps repeat their subscriptions at each login.
+        if self.access.followers.nick_owner(&nick).is_none()
+            && let Ok(address) = self.jid.with_resource(&nick)
+        {
+            // The phrases apply to a nickname in the address.
+            let request = incoming.stanza.clone().with_to(address);
+            self.screen(&request, from, GuestEvent::Request, step)?;
+        }
         let admission = self.access.admission(&account);
         self.access
             .check_has_space(admission.as_ref().map(|_| &account))?;

@@ -65,9 +65,9 @@ struct InvalidFieldValue;
 // === impl RoomSettings ===
 
 impl RoomSettings {
-    /// The default settings, changed by options of the form `OPTION=VALUE`. An option's name may lack its prefix.
-    pub(crate) fn from_options(options: &[String]) -> Result<Self, String> {
-        let (mut settings, mut form) = (Self::default(), DataForm::new(FormType::Submit));
+    /// These settings, changed by options of the form `OPTION=VALUE`. An option's name may lack its prefix.
+    pub(crate) fn with_options(self, options: &[String]) -> Result<Self, String> {
+        let (mut settings, mut form) = (self, DataForm::new(FormType::Submit));
         let known = settings.fields();
         for option in options {
             let (name, value) = option

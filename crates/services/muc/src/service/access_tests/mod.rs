@@ -68,6 +68,7 @@ fn config() -> Arc<SharedRoomConfig> {
         secret: vec![7; 32],
         searchable: DomainSet::default(),
         administrators: ReloadableSettings::default(),
+        defences: crate::room::RoomDefences::default(),
     })
 }
 

@@ -48,7 +48,7 @@ impl RoomActorState {
                 let (context, room) = task();
                 output.spawn(async move {
                     let erased =
-                        (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
+                        (context.store).erase(&room, &erasure.messages, &erasure.tombstone);
                     Some(RoomActorEvent::Erased(erased.await, erasure))
                 });
             }

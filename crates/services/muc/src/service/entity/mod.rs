@@ -23,6 +23,7 @@ use rookery_stanza::{
 use rookery_storage::{FencedStoreWriter, StoreError};
 use tokio::time::Instant;
 
+use super::creation::{Creator, too_many_rooms};
 use super::deleted_authors::DeletedAuthorQueue;
 use super::fan_out::FollowerFanOut;
 use super::membership::IndexedAuthors;
@@ -60,6 +61,8 @@ pub(super) struct RoomActorState {
     deleted_authors: Arc<DeletedAuthorQueue>,
     /// Whether the room does not exist, and [cannot be created](RoomContext::refuses_creation).
     is_creation_refused: bool,
+    /// The account whose limit the next write must check before it creates the room.
+    creator: Option<Creator>,
 }
 
 pub(super) enum RoomActorEvent {
@@ -70,8 +73,12 @@ pub(super) enum RoomActorEvent {
     FeedDue(Option<LogPage>),
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<FullJidBindStatus>),
-    /// A moderator's retraction has finished; false if the message was not found.
-    Moderated(Box<str>, Result<bool, StoreError>, Box<ModerationRequest>),
+    /// A moderator's retraction has finished; see [`erasure::moderated`].
+    Moderated(
+        Box<str>,
+        Result<Option<Vec<Box<str>>>, StoreError>,
+        Box<ModerationRequest>,
+    ),
     Erased(
         Result<Vec<Box<str>>, StoreError>,
         Box<MessageErasureRequest>,
@@ -151,7 +158,8 @@ impl ServiceStateMachine for RoomActorState {
     type Service = RoomContext;
     type Event = RoomActorEvent;
     type Step = RoomWritesAndActions;
-    type Written = Vec<StoredMessageId>;
+    /// The ids of the appended messages; `None` if the creator of the room has too many.
+    type Written = Option<Vec<StoredMessageId>>;
 
     const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::Room;
     const RECORDS: &'static [&'static str] = record::KINDS;
@@ -172,6 +180,7 @@ impl ServiceStateMachine for RoomActorState {
                 home.is_none() && context.refuses_creation(opened.handle.entity()).await?;
             let entity = Self {
                 is_creation_refused,
+                creator: None,
                 authors: IndexedAuthors::default(),
                 followers: FollowerFanOut::new(Arc::clone(&context.shared), home.as_ref()),
                 deleted_authors: Arc::default(),
@@ -214,11 +223,20 @@ impl ServiceStateMachine for RoomActorState {
             Ok(home) => {
                 let now = self.context.shared.clock.unix_millis();
                 let home = self.home.insert(home);
-                let step = if self.context.hooks.wants_events() {
+                let was_new = home.room.access.is_new;
+                let mut step = if self.context.hooks.wants_events() {
                     home.handle_and_list_changes(arrived, now)
                 } else {
                     home.handle(arrived.stanza.clone(), arrived.ingress, now)
                 };
+                if was_new && !home.room.access.is_new {
+                    let account = arrived.stanza.from.as_ref().map(Jid::bare);
+                    self.creator = account.and_then(|account| {
+                        let limit = home.room.access.room_limit(&account)?;
+                        Some(Creator { account, limit })
+                    });
+                    step.ends_batch |= self.creator.is_some();
+                }
                 // Otherwise the next user would create the room without the right to.
                 self.home.take_if(|it| it.room.access.is_new);
                 step
@@ -240,7 +258,17 @@ impl ServiceStateMachine for RoomActorState {
             return Vec::new();
         };
         home.room.time = self.context.shared.clock.unix_millis();
-        let steps = match event {
+        let mut steps = Vec::new();
+        if !home.room.access.has_current_rules() {
+            let mut removals = RoomInputOutcome::default();
+            home.room.apply_current_rules(&mut removals);
+            let destroys = removals.destroys;
+            steps.push(home.wrap_step(removals));
+            if destroys {
+                return self.with_changes(steps);
+            }
+        }
+        steps.extend(match event {
             RoomActorEvent::FollowersDue | RoomActorEvent::FeedDue(_) => {
                 vec![RoomWritesAndActions::default()]
             }
@@ -256,10 +284,10 @@ impl ServiceStateMachine for RoomActorState {
                 steps
             }
             RoomActorEvent::Moderated(id, found, moderation) => {
-                vec![erasure::moderated(home, &id, &found, *moderation)]
+                erasure::moderated(home, &id, found, *moderation)
             }
             RoomActorEvent::Erased(ids, erasure) => erasure::erased(home, ids, *erasure),
-        };
+        });
         self.with_changes(steps)
     }
 
@@ -272,29 +300,43 @@ impl ServiceStateMachine for RoomActorState {
         }
     }
 
-    fn write(
-        &mut self,
-        steps: Vec<&mut RoomWritesAndActions>,
-    ) -> StoreFuture<Vec<StoredMessageId>> {
+    fn write(&mut self, steps: Vec<&mut RoomWritesAndActions>) -> StoreFuture<Self::Written> {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
         let authors = self.authors.new_records(&write, &self.context.shared.hosts);
         self.ingress.count += write.messages.len() as u64;
         let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
+        let creator = self.creator.take();
         Box::pin(async move {
+            let _turn = match creator {
+                Some(creator) => match creator.turn(&context).await? {
+                    None => return Ok(None),
+                    turn => turn,
+                },
+                None => None,
+            };
             let written = context.store.write(&handle, write, authors, ingress).await;
             let metrics = &context.shared.metrics;
             match &written {
                 Ok(_) => metrics.writes.succeeded(),
                 Err(error) => metrics.count_failed_write(error),
             }
-            written
+            written.map(Some)
         })
     }
 
-    fn written(&mut self, steps: Vec<&mut RoomWritesAndActions>, rows: Vec<StoredMessageId>) {
-        if let Some(home) = &mut self.home {
-            home.written(steps, &rows);
+    fn written(&mut self, steps: Vec<&mut RoomWritesAndActions>, rows: Self::Written) {
+        match (rows, &mut self.home) {
+            (Some(rows), Some(home)) => home.written(steps, &rows),
+            (Some(_), None) => {}
+            // The creation has ended its batch, and is the only step with writes.
+            (None, home) => {
+                *home = None;
+                if let Some(creation) = steps.into_iter().last() {
+                    *creation = RoomWritesAndActions::default();
+                    creation.exceeds_room_limit = true;
+                }
+            }
         }
     }
 
@@ -305,6 +347,14 @@ impl ServiceStateMachine for RoomActorState {
         output: &mut ServiceOutput<Self>,
     ) {
         let permit = cause.and_then(|cause| cause.permit.clone());
+        if step.refuses_spam || step.exceeds_room_limit {
+            self.context.shared.metrics.spam_refusals.increment();
+        }
+        if step.exceeds_room_limit {
+            step = RoomWritesAndActions::reply(
+                cause.and_then(|it| refusal(&it.stanza, too_many_rooms())),
+            );
+        }
         let Some(home) = &mut self.home else {
             let replies = step.into_replies().map(|reply| RoutedStanzas {
                 content: RoutedPayload::One(reply, None),
