@@ -183,6 +183,7 @@ impl<'a> Import<'a> {
             secret: secret.to_vec(),
             searchable: DomainSet::default(),
             administrators: ReloadableSettings::default(),
+            defences: rookery_muc::room::RoomDefences::default(),
         };
         Context {
             config: self.config,

@@ -51,6 +51,7 @@ impl NodeServices {
             creator_components: Vec::new(),
             config: rookery_muc::MucConfig::default(),
             domains: DomainSet::from_iter([ROOMS]),
+            host_table: rookery_lifecycle::ReloadableSettings::default(),
             hosts: DomainSet::from_iter([HOST]),
             searchable: DomainSet::default(),
             clock: clock.clone(),

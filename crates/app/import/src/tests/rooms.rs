@@ -125,6 +125,7 @@ fn unreadable_access_options_close_the_room() {
             secret: Vec::new(),
             searchable: DomainSet::default(),
             administrators: ReloadableSettings::default(),
+            defences: rookery_muc::room::RoomDefences::default(),
         };
         let room = rookery_muc::room::Room::load(
             jid(ROOM),

@@ -17,6 +17,7 @@ mod links;
 mod manual;
 mod messages;
 mod revocation;
+mod room_defences;
 mod room_members;
 mod room_posts;
 mod service_data;
