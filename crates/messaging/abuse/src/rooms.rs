@@ -5,8 +5,8 @@ use crate::InvalidSetting;
 settings! {
     /// Limits in the rooms on a host's subdomains. A guest is a user whom nobody has granted an affiliation.
     RoomsConfig => RoomRules {
-        /// How many joins, presence changes and messages all guests of a room may send at once. 0 is no limit. Public: 90.
-        guest_burst: u32 = 0, public 90;
+        /// How many joins, presence changes and messages all guests of a room may send at once. 0 is no limit. Public: 80.
+        guest_burst: u32 = 0, public 80;
         /// How many more they may send each minute. Public: 600.
         guest_events_per_minute: u32 = 600, public 600;
         /// Whether a guest's message with `<no-store/>` is kept for `muc.unarchived_days`, so that moderators can retract

@@ -99,6 +99,7 @@ impl Fixture {
             count: 0,
         };
         for user in ["owner@example.org", "guest@far.example"] {
+            fixture.now += 1000;
             assert_eq!(fixture.join(user), "");
         }
         fixture
