@@ -45,6 +45,7 @@ mod trace;
 mod unserved_accounts;
 mod unused_users;
 mod user_details;
+mod user_origins;
 mod users;
 
 use schemars::JsonSchema;
