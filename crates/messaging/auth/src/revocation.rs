@@ -15,7 +15,7 @@ use crate::clients::CLIENT_RECORD_KIND;
 use crate::grants::{PushRegistration, StoredInvitation};
 use crate::host_records::{put, removal};
 use crate::links::PASSWORD_RESET;
-use crate::status::{PASSWORD_LOCK, StatusChange, write_records};
+use crate::status::{PASSWORD_LOCK, StatusChange, creation_record, write_records};
 
 /// How long an interrupted password reset keeps the user from changing the password.
 const PASSWORD_LOCK_MILLIS: u64 = 10 * 60 * 1000;
@@ -182,7 +182,7 @@ impl AccountManager {
                 REVOCATION,
                 &new_revocation(self.clock.unix_millis())?,
             )];
-            writes.extend(created.map(|at| StatusChange::Created(at).into_write()));
+            writes.extend(created.map(creation_record));
             write_records(&*self.store, account.clone(), writes).await
         };
         if let Err(error) = written.await {

@@ -1,5 +1,7 @@
 //! The stored status of an account: when it was created, its last use, its credential version and its ban.
 
+use std::net::IpAddr;
+
 use prost::Message;
 use rookery_stanza::BareJid;
 use rookery_storage::access::{AccountAccess, AccountBan, BAN, KIND};
@@ -11,8 +13,8 @@ use rookery_storage::{
 
 use crate::directory::DirectoryLink;
 use crate::host_records::{HostMessageKind, put, removal};
+use crate::origin::{ADDRESS, CREATED, INVITER, OriginRecord, time_term};
 
-const CREATED: &str = "created";
 const IMPORTED: &str = "imported";
 const LAST_LOGIN: &str = "last_login";
 const LOGGED_OUT: &str = "logged_out";
@@ -29,6 +31,10 @@ const LAST_LOGIN_PRECISION_MILLIS: u64 = 60 * 60 * 1000;
 pub struct AccountStatus {
     /// `None` if the account was imported, or is older than this record.
     pub created: Option<u64>,
+    /// The user whose invitation created the account.
+    pub inviter: Option<BareJid>,
+    /// The IP address from which the account was registered, while it is kept.
+    pub address: Option<IpAddr>,
     /// Whether `rookery import` brought the account from another server.
     pub is_imported: bool,
     /// The last login, accurate to an hour.
@@ -54,7 +60,6 @@ pub struct AccountStatus {
 /// A change to an account's status.
 #[derive(Debug)]
 pub(crate) enum StatusChange {
-    Created(u64),
     Imported(u64),
     LoggedIn(u64),
     LoggedOut(u64),
@@ -88,8 +93,11 @@ impl AccountStatus {
         };
         for record in records {
             let time = || TimeRecord::from_record(&record.value).map(|it| Some(it.at));
+            let origin = || OriginRecord::from_record(&record.value).map(|it| it.text);
             match record.name.as_str() {
                 CREATED => status.created = time()?,
+                INVITER => status.inviter = BareJid::parse(&origin()?).ok(),
+                ADDRESS => status.address = origin()?.parse().ok(),
                 IMPORTED => status.is_imported = true,
                 LAST_LOGIN => status.last_login = time()?,
                 LAST_USE => status.last_use = time()?,
@@ -130,7 +138,6 @@ impl StatusChange {
 
     pub(crate) fn into_write(self) -> AccountRecordWrite {
         let (name, at) = match self {
-            Self::Created(at) => (CREATED, at),
             Self::Imported(at) => (IMPORTED, at),
             Self::LoggedIn(at) => (LAST_LOGIN, at),
             Self::LoggedOut(at) => (LOGGED_OUT, at),
@@ -142,6 +149,16 @@ impl StatusChange {
             Self::Ban(None) => return removal(KIND, BAN),
         };
         put(KIND, name, &TimeRecord { at })
+    }
+}
+
+/// Builds the write that stores and indexes the time at which an account was created.
+pub(crate) fn creation_record(at: u64) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
+        kind: KIND,
+        name: CREATED.to_owned(),
+        value: TimeRecord { at }.to_record(),
+        terms: vec![time_term(CREATED, at)],
     }
 }
 

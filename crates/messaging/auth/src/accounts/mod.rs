@@ -277,6 +277,7 @@ impl AccountManager {
         {
             self.write_removal_records(&account, contacts).await?;
         }
+        self.erase_inviter(&account).await?;
         // The erasure of a host deletes all its accounts, and nobody is logged in to see each step.
         let is_open = || {
             self.host_settings

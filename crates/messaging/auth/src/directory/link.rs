@@ -16,7 +16,7 @@ use crate::host_records::put;
 use crate::password::{UNUSABLE_KEY, unusable_keys};
 use crate::revocation::new_revocation;
 use crate::scram::hash;
-use crate::status::{StatusChange, write_records};
+use crate::status::{StatusChange, creation_record, write_records};
 use crate::{AccountError, AccountManager, AccountStatus, ScramSalts};
 
 /// An account's status records and keys; empty if it is not known to exist.
@@ -228,7 +228,7 @@ impl AccountManager {
             let writes = vec![
                 put(KIND, REVOCATION, &derive_revocation(keys.salt(), now)),
                 status.check_owner(directory, user, is_login)?.to_write(),
-                StatusChange::Created(now).into_write(),
+                creation_record(now),
             ];
             write_records(&*self.store, account.clone(), writes).await?;
         } else if !self.update_link(directory, user, &status, is_login).await? {

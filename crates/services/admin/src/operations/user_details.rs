@@ -1,6 +1,7 @@
 //! Finds accounts, and shows the details of one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rookery_auth::{AccountBan, AccountError};
@@ -9,6 +10,7 @@ use rookery_storage::kinds;
 use rookery_storage::message_log::ArchiveFilter;
 
 use super::prelude::*;
+use super::user_origins::{Network, OriginFilter, PastTime};
 
 /// Number of accounts whose status is read at a time.
 pub(super) const CONCURRENT_READS: usize = 8;
@@ -17,7 +19,7 @@ const MAX_SEARCHED_HOSTS: usize = 50;
 /// Archived messages are counted up to this number.
 const MAX_COUNTED_MESSAGES: usize = 100_000;
 
-/// Find accounts by the start of their name.
+/// Find accounts by the start of their name, their creation time, their registration address or their inviter.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SearchUsers {
@@ -25,6 +27,15 @@ pub(super) struct SearchUsers {
     query: Option<String>,
     /// Only accounts of this host.
     host: Option<String>,
+    /// Only accounts created since this time, or within a duration such as `30m`, `2h` or `7d`. Misses the accounts that
+    /// a release before 0.3.0 created.
+    created_after: Option<PastTime>,
+    /// Only accounts created before this time, or longer ago than this duration.
+    created_before: Option<PastTime>,
+    /// Only accounts registered from this IP address, or from a network such as `192.0.2.0/24`.
+    address: Option<Network>,
+    /// Only accounts that this user invited.
+    inviter: Option<BareAddress>,
     /// Start after this JID.
     after: Option<BareAddress>,
     /// The maximum number of accounts.
@@ -47,6 +58,10 @@ struct FoundUser {
     /// Accurate to an hour.
     last_login: Option<Timestamp>,
     banned: bool,
+    created: Option<Timestamp>,
+    /// The IP address from which the account was registered, while it is kept.
+    address: Option<IpAddr>,
+    inviter: Option<BareAddress>,
 }
 
 impl Operation for SearchUsers {
@@ -56,6 +71,12 @@ impl Operation for SearchUsers {
         .command("user", "search");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<FoundUsers> {
+        let filter = &OriginFilter {
+            created_after: self.created_after,
+            created_before: self.created_before,
+            address: self.address,
+            inviter: self.inviter,
+        };
         let query = self.query.unwrap_or_default().to_lowercase();
         let (prefix, domain) = query.split_once('@').unwrap_or((&query, ""));
         // A directory's names are stored with the escapes of XEP-0106.
@@ -81,22 +102,53 @@ impl Operation for SearchUsers {
                     .as_ref()
                     .filter(|it| it.domain() == host)
                     .and_then(BareJid::local);
-                found
-                    .extend(starting_with(cx, host, prefix, after, limit + 1 - found.len()).await?);
+                let wanted = limit + 1 - found.len();
+                found.extend(candidates(cx, filter, host, prefix, after, wanted).await?);
             }
         }
         let next = cut_page(&mut found, limit, BareJid::to_string);
-        let users = stream::iter(found).map(|account| async move {
-            let status = cx.accounts.status(&account).await?;
-            AdminResult::Ok(FoundUser {
-                jid: account.to_string(),
-                last_login: status.last_login.map(Timestamp::rounded),
-                banned: status.ban.is_some(),
-            })
-        });
-        let users = users.buffered(CONCURRENT_READS).try_collect().await?;
+        let users = stream::iter(found).map(|account| FoundUser::read(cx, filter, account));
+        let users: Vec<_> = users.buffered(CONCURRENT_READS).try_collect().await?;
+        let users = users.into_iter().flatten().collect();
         Ok(FoundUsers { users, next })
     }
+}
+
+impl FoundUser {
+    /// Returns `None` if the account does not match the filter.
+    async fn read(
+        cx: &OperationContext<'_>,
+        filter: &OriginFilter,
+        account: BareJid,
+    ) -> AdminResult<Option<Self>> {
+        let status = cx.accounts.status(&account).await?;
+        Ok(filter.matches(&status, cx.now()).then(|| Self {
+            jid: account.to_string(),
+            last_login: status.last_login.map(Timestamp::rounded),
+            banned: status.ban.is_some(),
+            created: status.created.map(Timestamp::rounded),
+            address: status.address,
+            inviter: status.inviter.map(BareAddress),
+        }))
+    }
+}
+
+/// Reads the next accounts whose names start with `prefix`: those that match a selective filter, and else all.
+async fn candidates(
+    cx: &OperationContext<'_>,
+    filter: &OriginFilter,
+    host: &str,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> AdminResult<Vec<BareJid>> {
+    if !filter.is_selective() {
+        return starting_with(cx, host, prefix, after, limit).await;
+    }
+    let mut found = filter.find(cx, host).await?;
+    found.retain(|it| it.local() > after && it.local().is_some_and(|it| it.starts_with(prefix)));
+    found.truncate(limit);
+    Ok(found)
 }
 
 /// Reads the accounts whose names start with `prefix` from the store's sorted list.
@@ -144,6 +196,10 @@ pub(super) struct UserDetails {
     groups: Vec<String>,
     /// Null if the account was imported, or created by an earlier version.
     created: Option<Timestamp>,
+    /// The IP address from which the account was registered. It is kept for `abuse.signup.address_days`.
+    address: Option<IpAddr>,
+    /// The user whose invitation created the account; null once that user is deleted.
+    inviter: Option<BareAddress>,
     /// Accurate to an hour.
     last_login: Option<Timestamp>,
     /// When the account last went offline.
@@ -221,6 +277,8 @@ impl Operation for ShowUser {
             }),
             groups: cx.accounts.groups_of(account).await?,
             created: status.created.map(Timestamp::rounded),
+            address: status.address,
+            inviter: status.inviter.map(BareAddress),
             last_login: status.last_login.map(Timestamp::rounded),
             last_logout: (cx.last_logout)(&stored.data)?.map(|(at, _)| Timestamp::rounded(at)),
             ban: status.ban.map(Ban::from),

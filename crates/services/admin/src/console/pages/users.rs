@@ -33,6 +33,7 @@ pub(super) async fn list(cx: &ConsoleContext<'_>) -> AdminResult<View> {
         actions: html! {
             (cx.button("Add user", "add_user", &[("jid", &new_jid.unwrap_or_default())]))
             (cx.buttons(&["create_invitation"], values))
+            (cx.button("Search by origin", "search_users", values))
             (cx.button("Invitations", "list_invitations", values))
             (cx.button("Reserved names", "list_reserved_names", values))
         },
@@ -133,13 +134,17 @@ fn ban_notice(cx: &ConsoleContext<'_>, ban: &Value) -> Markup {
 }
 
 fn account(cx: &ConsoleContext<'_>, user: &JsonFields) -> Markup {
+    let (jid, address) = (user.text("jid"), user.text("address"));
+    let host = jid.rsplit('@').next().unwrap_or_default();
     let actions = html! {
         (cx.button("Contacts", "list_contacts", &[])) (cx.button("Blocked", "list_blocked", &[])) (cx.button("Profile", "show_vcard", &[]))
+        (cx.button("Invitees", "search_users", &[("host", host), ("inviter", jid)]))
+        @if !address.is_empty() { (cx.button("Same address", "search_users", &[("host", host), ("address", address)])) }
     };
     card(
         "Account",
         &actions,
-        &html! { dl { (answers::facts(cx, user, &["source", "created", "last_login", "last_logout", "contacts", "groups"])) } },
+        &html! { dl { (answers::facts(cx, user, &["source", "created", "address", "inviter", "last_login", "last_logout", "contacts", "groups"])) } },
     )
 }
 
