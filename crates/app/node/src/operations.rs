@@ -10,7 +10,7 @@ use rookery_admin::{
     AdminOperations, FederationControl, HealthReporter, LocalNode, LoginMessageQueue,
     SessionControl,
 };
-use rookery_auth::Authenticator;
+use rookery_auth::{Authenticator, SignupPolicy};
 use rookery_delivery::{
     AccountActors, FlowControlPermit, ForwardedRequestHandler, RoutedPayload, RoutedStanzas,
     ServiceStanzaSink as _,
@@ -68,6 +68,10 @@ impl NodeContext {
     ) -> Result<(), crate::NodeError> {
         let removals = operations.clone().apply_deferred_removals();
         self.scopes.node.spawn("deferred removals", removals)?;
+        let notices = operations.clone().send_signup_notices();
+        self.scopes.node.spawn("sign-up notices", notices)?;
+        let erasure = operations.clone().erase_expired_signup_data();
+        self.scopes.node.spawn("registration addresses", erasure)?;
         self.start_rechecks(stores, groups.accounts.clone(), cluster)
     }
 
@@ -193,6 +197,11 @@ impl LinkSettings for RunningLinkSettings {
 
     fn is_reserved(&self, name: &str) -> bool {
         self.settings.get().features.registration.is_reserved(name)
+    }
+
+    fn signup_policy(&self, host: &str) -> Option<SignupPolicy> {
+        let host = Arc::clone(self.hosts.get().get(host)?);
+        Some(self.settings.get().features.registration.policy(&host))
     }
 }
 

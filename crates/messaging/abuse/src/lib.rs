@@ -51,4 +51,4 @@ pub use contacts::{ContactRules, ContactsConfig, Strangers};
 pub use desk::{DeskConfig, DeskRules};
 pub use lists::{ListScope, SpamListSource, SpamLists};
 pub use rooms::{RoomRules, RoomsConfig};
-pub use signup::{SignupConfig, SignupRules};
+pub use signup::{BrokenSignupRule, SignupConfig, SignupRules};

@@ -58,6 +58,8 @@ pub struct VirtualHost {
     pub registration: bool,
     /// Whether users may register with an invitation from an account of this host (XEP-0445).
     pub invitations: bool,
+    /// The public URL of the HTTP listener, without a trailing slash.
+    pub http_url: Option<String>,
     /// Whether the host's users can search for each other by vCard fields (XEP-0055).
     pub user_search: bool,
     /// Whether the messages of the host's accounts are archived (XEP-0313).
@@ -113,6 +115,7 @@ impl VirtualHost {
             anonymous_federation: false,
             registration: false,
             invitations: false,
+            http_url: None,
             user_search: false,
             privacy_lists: false,
             archive: false,

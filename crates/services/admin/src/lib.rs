@@ -31,6 +31,7 @@ pub mod rooms;
 mod sender_queue;
 mod services;
 mod settings;
+mod signups;
 pub mod streams;
 mod user_session;
 mod values;

@@ -250,7 +250,7 @@ pub fn catalog(
         Box::new(vcard_avatar::VCardAvatarFeature),
         Box::new(last_activity::LastActivityFeature::new(parts.clock.clone())),
         Box::new(InvitationsFeature::new(settings, &records)),
-        Box::new(RegistrationFeature::new(settings, &records, parts)),
+        Box::new(RegistrationFeature::new(settings, parts)),
         Box::new(client_access::ClientAccessFeature::new(parts)),
         Box::new(ExtendedAddressingFeature::new(settings, parts)),
         Box::new(user_search::UserSearchFeature::new(settings, parts)),

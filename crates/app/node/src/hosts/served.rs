@@ -186,6 +186,7 @@ fn hosts(config: &RookeryConfig, closed: &DomainSet) -> VirtualHosts {
                 .and_then(rookery_directory::DirectoryConfig::token_fields),
             registration: host.registration && host.auth.directory.is_none(),
             invitations: host.invitations && host.auth.directory.is_none(),
+            http_url: files::url(config, jid.domain()),
             user_search: host.user_search,
             archive: host.archive.unwrap_or(config.archive.enabled),
             archive_search: host.archive_search,

@@ -22,6 +22,7 @@ mod room_members;
 mod room_posts;
 mod service_data;
 mod sessions;
+mod signup;
 mod tokens;
 mod users;
 
