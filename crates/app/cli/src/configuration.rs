@@ -49,6 +49,22 @@ pub(crate) fn for_store(file: Option<PathBuf>) -> Result<RookeryConfig, CliError
     })
 }
 
+/// Recommends the public preset if a host has open registration, and no preset was chosen for it.
+pub(crate) fn preset_advice(config: &RookeryConfig) -> Option<String> {
+    let mut open = config.host.iter().filter(|host| {
+        let has_preset = host.abuse.preset.or(config.abuse.preset).is_some();
+        host.registration && host.auth.directory.is_none() && !has_preset
+    });
+    let first = &open.next()?.name;
+    let others = match open.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "anyone can register at {first}{others}, and spammers will; set preset = \"public\" under [abuse], or \"none\" to silence this note"
+    ))
+}
+
 fn load_if(
     file: Option<PathBuf>,
     is_usable: impl FnOnce(&RookeryConfig, &[ConfigProblem]) -> bool,

@@ -312,6 +312,9 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
         output::print_error(&format!("warning: {warning}"));
         warnings += 1;
     }
+    if let Some(advice) = configuration::preset_advice(&loaded.config) {
+        output::print_error(&format!("note: {advice}"));
+    }
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
     rookery_node::check_sip_files(&loaded.config)?;

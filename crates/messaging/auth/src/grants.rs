@@ -98,6 +98,24 @@ impl PushRegistration {
 impl StoredInvitation {
     /// The record kind.
     pub const KIND: &'static str = "invitation";
+
+    /// Builds the write that stores the invitation under its token.
+    pub fn write(&self, token: &str) -> AccountRecordWrite {
+        AccountRecordWrite::Put {
+            kind: Self::KIND,
+            name: token.to_owned(),
+            value: self.to_record(),
+            terms: vec![Self::term(token)],
+        }
+    }
+
+    /// The term that finds an invitation among all accounts of a host.
+    pub(crate) fn term(token: &str) -> SearchTerm {
+        SearchTerm {
+            field: "token",
+            text: token.to_owned(),
+        }
+    }
 }
 
 impl AccountManager {

@@ -46,6 +46,7 @@ mod sasl2;
 mod sasl_failure;
 mod saslprep;
 pub mod scram;
+mod signup;
 mod status;
 mod stored_keys;
 #[cfg(test)]
@@ -82,6 +83,10 @@ pub use password::{PasswordError, ScramSalts, derive, verify};
 pub use revocation::PasswordChanger;
 pub use rookery_storage::access::AccountBan;
 pub use saslprep::{SaslprepError, SaslprepMode, saslprep};
+pub use signup::{
+    NewAccounts, RegistrationInvitation, Signup, SignupError, SignupNotices, SignupPolicy,
+    UserInvitation,
+};
 pub use status::AccountStatus;
 pub use stored_keys::InvalidScramKeys;
 pub use withheld_scram::{ScramHashes, WithheldScram};

@@ -283,7 +283,7 @@ impl AccountManager {
 }
 
 /// Generates 128 random bits (XEP-0379 §5.1).
-fn new_token() -> Result<String, AccountError> {
+pub(crate) fn new_token() -> Result<String, AccountError> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(AccountError::Randomness)?;
     Ok(format!("{:032x}", u128::from_be_bytes(random)))

@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
+use crate::signup::SignupNotices;
+
 /// Applies stored changes on all nodes.
 #[async_trait]
 pub trait ChangeListener: Send + Sync + fmt::Debug {
@@ -18,17 +20,25 @@ pub trait ChangeListener: Send + Sync + fmt::Debug {
 
 /// Calls the [`ChangeListener`], if a server is running. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct ChangeNotifier(Arc<OnceLock<Weak<dyn ChangeListener>>>);
+pub struct ChangeNotifier {
+    listener: Arc<OnceLock<Weak<dyn ChangeListener>>>,
+    signups: Arc<SignupNotices>,
+}
 
 impl ChangeNotifier {
     /// Sets the listener once.
     pub fn connect(&self, listener: Weak<dyn ChangeListener>) {
-        drop(self.0.set(listener));
+        drop(self.listener.set(listener));
+    }
+
+    /// The queue of new accounts, which the running server empties.
+    pub fn signups(&self) -> &SignupNotices {
+        &self.signups
     }
 
     /// See [`ChangeListener::reload_account`].
     pub async fn reload_account(&self, account: &BareJid) -> bool {
-        match self.0.get().and_then(Weak::upgrade) {
+        match self.listener.get().and_then(Weak::upgrade) {
             Some(listener) => listener.reload_account(account).await,
             None => true,
         }
@@ -36,7 +46,7 @@ impl ChangeNotifier {
 
     /// See [`ChangeListener::reload_groups`].
     pub async fn reload_groups(&self, host: &str) -> Vec<u64> {
-        match self.0.get().and_then(Weak::upgrade) {
+        match self.listener.get().and_then(Weak::upgrade) {
             Some(listener) => listener.reload_groups(host).await,
             None => Vec::new(),
         }

@@ -73,7 +73,7 @@ impl OriginCondition {
 
 impl AccountManager {
     /// Stores who invited a new account, and the IP address from which it was registered.
-    pub async fn record_origin(
+    pub(crate) async fn record_origin(
         &self,
         account: &BareJid,
         inviter: Option<&BareJid>,

@@ -182,7 +182,7 @@ impl AccountManager {
                 REVOCATION,
                 &new_revocation(self.clock.unix_millis())?,
             )];
-            writes.extend(created.map(creation_record));
+            writes.extend(created.map(|at| creation_record(account, at)));
             write_records(&*self.store, account.clone(), writes).await
         };
         if let Err(error) = written.await {

@@ -14,6 +14,7 @@ use rookery_storage::{
 use crate::directory::DirectoryLink;
 use crate::host_records::{HostMessageKind, put, removal};
 use crate::origin::{ADDRESS, CREATED, INVITER, OriginRecord, time_term};
+use crate::signup::lookalikes;
 
 const IMPORTED: &str = "imported";
 const LAST_LOGIN: &str = "last_login";
@@ -152,13 +153,15 @@ impl StatusChange {
     }
 }
 
-/// Builds the write that stores and indexes the time at which an account was created.
-pub(crate) fn creation_record(at: u64) -> AccountRecordWrite {
+/// Builds the write that stores when an account was created. It also indexes that time and the account's name.
+pub(crate) fn creation_record(account: &BareJid, at: u64) -> AccountRecordWrite {
+    let mut terms = vec![time_term(CREATED, at)];
+    terms.extend(lookalikes::search_term(account));
     AccountRecordWrite::Put {
         kind: KIND,
         name: CREATED.to_owned(),
         value: TimeRecord { at }.to_record(),
-        terms: vec![time_term(CREATED, at)],
+        terms,
     }
 }
 

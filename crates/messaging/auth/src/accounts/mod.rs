@@ -196,6 +196,13 @@ impl AccountManager {
         self.administrators.get().contains(account)
     }
 
+    /// The localparts of a host that have administrator rights.
+    pub(crate) fn administrator_names(&self, host: &str) -> Vec<String> {
+        let all = self.administrators.get();
+        let own = all.iter().filter(|it| it.domain() == host);
+        own.filter_map(|it| it.local().map(str::to_owned)).collect()
+    }
+
     /// The hooks, which also check registrations.
     pub fn hooks(&self) -> &Hooks {
         &self.hooks

@@ -228,7 +228,7 @@ impl AccountManager {
             let writes = vec![
                 put(KIND, REVOCATION, &derive_revocation(keys.salt(), now)),
                 status.check_owner(directory, user, is_login)?.to_write(),
-                creation_record(now),
+                creation_record(account, now),
             ];
             write_records(&*self.store, account.clone(), writes).await?;
         } else if !self.update_link(directory, user, &status, is_login).await? {

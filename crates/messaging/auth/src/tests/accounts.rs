@@ -19,7 +19,7 @@ use crate::config::AuthConfig;
 use crate::hashing::PasswordHashingPool;
 use crate::password::PasswordError;
 
-fn accounts() -> (Arc<MemoryStore>, AccountManager) {
+pub(super) fn accounts() -> (Arc<MemoryStore>, AccountManager) {
     let config = AuthConfig {
         iterations: ITERATIONS,
         ..AuthConfig::default()

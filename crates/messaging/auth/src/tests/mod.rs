@@ -6,6 +6,7 @@ mod client;
 mod exchange;
 mod sasl2;
 mod scram;
+mod signup;
 
 use rookery_stanza::BareJid;
 use rookery_storage::{ScramCredentials, ScramHash};

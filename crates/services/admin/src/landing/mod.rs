@@ -10,7 +10,10 @@ use std::net::IpAddr;
 
 use maud::Markup;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rookery_auth::{AccountError, AccountInvitation};
+use rookery_abuse::BrokenSignupRule;
+use rookery_auth::{
+    AccountError, AccountInvitation, RegistrationInvitation, Signup, SignupError, SignupPolicy,
+};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use crate::console::TextPairs;
@@ -43,6 +46,9 @@ pub trait LinkSettings: Send + Sync + fmt::Debug {
 
     /// Whether the configuration keeps users from choosing this localpart.
     fn is_reserved(&self, name: &str) -> bool;
+
+    /// The rules for a host's new accounts and passwords; `None` if the host is not served.
+    fn signup_policy(&self, host: &str) -> Option<SignupPolicy>;
 }
 
 /// The purpose of a link.
@@ -86,6 +92,7 @@ enum Refusal {
 struct Visit<'a> {
     services: &'a AdminServices,
     settings: &'a dyn LinkSettings,
+    policy: SignupPolicy,
     request: &'a LandingRequest,
     /// The host of an invitation, or the account of a password reset.
     jid: BareJid,
@@ -96,7 +103,7 @@ impl LinkKind {
     /// The URL path of the landing page.
     pub fn path(self) -> &'static str {
         match self {
-            Self::Invitation => "/account/invitation",
+            Self::Invitation => RegistrationInvitation::PAGE,
             Self::PasswordReset => "/account/reset",
         }
     }
@@ -136,9 +143,14 @@ pub async fn respond(
     if services.host_control()?.policy(jid.domain()).state() != crate::hosts::HostState::Active {
         return Ok(unavailable());
     }
+    let settings = &*services.node()?.links;
+    let Some(policy) = settings.signup_policy(jid.domain()) else {
+        return Ok(pages::invalid_link());
+    };
     let visit = Visit {
         services,
-        settings: &*services.node()?.links,
+        settings,
+        policy,
         request: &request,
         jid,
         token: value(&request.query, "token"),
@@ -164,37 +176,61 @@ pub fn unavailable() -> LandingPage {
 
 impl Visit<'_> {
     async fn invitation(&self) -> Result<LandingPage, Refusal> {
-        let host = BareJid::from_prepared(self.jid.domain());
-        let records = self.services.accounts.host_records(host.domain());
-        let invitation = records
-            .invitation(self.token)
-            .await
-            .map_err(AccountError::from)?;
-        let invitation = invitation.ok_or(Refusal::InvalidLink)?;
-        let is_in_band = self.settings.accepts_tokens_in_band(host.domain());
-        let uri = is_in_band.then(|| registration_uri(&invitation, &host, self.token));
-        let content = pages::invitation(&invitation, &host, uri.as_deref(), self.field("username"));
+        let (accounts, host) = (&self.services.accounts, self.jid.domain());
+        let found = accounts
+            .host_records(host)
+            .find_invitation(self.token)
+            .await;
+        let invitation = found.map_err(AccountError::from)?;
+        let invitation = &invitation.ok_or(Refusal::InvalidLink)?;
+        let is_in_band = self.settings.accepts_tokens_in_band(host);
+        let (title, uri, assigned, id) = match invitation {
+            RegistrationInvitation::Host(it) => {
+                let jid = BareJid::from_prepared(host);
+                let uri = is_in_band.then(|| registration_uri(it, &jid, self.token));
+                let title = format!("You are invited to {host}");
+                (title, uri, it.name.as_deref(), Some(&it.id))
+            }
+            RegistrationInvitation::User(_) if !self.policy.rules.invitation_page => {
+                return Err(Refusal::InvalidLink);
+            }
+            RegistrationInvitation::User(it) => {
+                let title = format!("{} invites you to chat", it.inviter);
+                if !is_in_band {
+                    let status = if self.request.form.is_some() {
+                        403
+                    } else {
+                        200
+                    };
+                    let content = pages::contact_invitation(&it.uri(false));
+                    return Ok(pages::frame(status, &title, None, &content));
+                }
+                (title, Some(it.uri(true)), None, None)
+            }
+        };
+        let form = pages::InvitationForm {
+            host,
+            uri: uri.as_deref(),
+            inviter: invitation.inviter(),
+            assigned_name: assigned,
+            typed_name: self.field("username"),
+        };
         let submit = async {
-            let (account, password) = (self.new_account(&invitation)?, self.password()?);
-            let check = self
-                .services
-                .accounts
-                .hooks()
-                .check_registration(account.clone(), self.request.from);
-            check.await.map_err(|error| Refusal::from(*error))?;
-            let account = records.redeem(&invitation, account, password).await?;
-            tracing::info!(%account, invitation = invitation.id, peer = %self.request.from, "account registered");
+            let signup = Signup {
+                account: self.new_account(assigned)?,
+                address: self.request.from,
+                invitation: Some(invitation),
+            };
+            let account = accounts.sign_up(&self.policy, signup, self.password()?, || true);
+            let account = account.await?;
+            tracing::info!(%account, invitation = id, peer = %self.request.from, "account registered");
             Ok(pages::done("Your account is ready", &account))
         };
-        self.form(&format!("You are invited to {host}"), &content, submit)
-            .await
+        self.form(&title, &pages::invitation(&form), submit).await
     }
 
-    fn new_account(&self, invitation: &AccountInvitation) -> Result<BareJid, AccountError> {
-        let name = invitation
-            .name
-            .as_deref()
-            .unwrap_or_else(|| self.field("username").trim());
+    fn new_account(&self, assigned: Option<&str>) -> Result<BareJid, AccountError> {
+        let name = assigned.unwrap_or_else(|| self.field("username").trim());
         let account = self
             .services
             .accounts
@@ -203,7 +239,7 @@ impl Visit<'_> {
             .settings
             .is_reserved(account.local().unwrap_or_default())
             || self.services.is_admin_account(&account);
-        if is_reserved && invitation.name.is_none() {
+        if is_reserved && assigned.is_none() {
             return Err(AccountError::Reserved);
         }
         Ok(account)
@@ -217,9 +253,9 @@ impl Visit<'_> {
             return Err(Refusal::InvalidLink);
         }
         let submit = async {
-            let result = accounts
-                .finish_password_reset(reset, self.password()?)
-                .await;
+            let (name, password) = (account.local().unwrap_or_default(), self.password()?);
+            self.policy.rules.check_password(name, &password)?;
+            let result = accounts.finish_password_reset(reset, password).await;
             // After a store error the password may be new, and the link used up.
             if matches!(result, Ok(()) | Err(AccountError::Store(_))) {
                 // The link cannot be used again, so a late confirmation is no error. The notice stays queued.
@@ -274,6 +310,25 @@ fn value<'a>(pairs: &'a TextPairs, name: &str) -> &'a str {
         .iter()
         .find(|(key, _)| key == name)
         .map_or("", |(_, value)| value)
+}
+
+impl From<BrokenSignupRule> for Refusal {
+    fn from(rule: BrokenSignupRule) -> Self {
+        Self::Form(rule.to_string())
+    }
+}
+
+impl From<SignupError> for Refusal {
+    fn from(error: SignupError) -> Self {
+        match error {
+            SignupError::Rule(rule) => rule.into(),
+            SignupError::Limited => Self::Form(
+                "Too many accounts were made from your network. Try again later.".to_owned(),
+            ),
+            SignupError::Check(error) => (*error).into(),
+            SignupError::Account(error) => error.into(),
+        }
+    }
 }
 
 impl From<StanzaError> for Refusal {

@@ -1,13 +1,23 @@
 //! The HTML of the landing pages. `maud` escapes all text.
 
 use maud::{DOCTYPE, Markup, html};
-use rookery_auth::AccountInvitation;
 use rookery_stanza::BareJid;
 
 use super::LandingPage;
 
 /// The XMPP Standards Foundation's list of clients.
 const CLIENTS: &str = "https://xmpp.org/software/?category=clients";
+
+/// The content of an invitation's page.
+pub(super) struct InvitationForm<'a> {
+    pub(super) host: &'a str,
+    /// The link for XMPP clients.
+    pub(super) uri: Option<&'a str>,
+    pub(super) inviter: Option<&'a BareJid>,
+    /// The name that an administrator has chosen.
+    pub(super) assigned_name: Option<&'a str>,
+    pub(super) typed_name: &'a str,
+}
 
 pub(super) fn frame(
     status: u16,
@@ -52,18 +62,25 @@ pub(super) fn invalid_link() -> LandingPage {
     )
 }
 
-pub(super) fn invitation(
-    invitation: &AccountInvitation,
-    host: &BareJid,
-    uri: Option<&str>,
-    typed_name: &str,
-) -> Markup {
+/// The page of a user's invitation on a host where it creates no account.
+pub(super) fn contact_invitation(uri: &str) -> Markup {
+    html! {
+        section {
+            p { "To accept, " a href=(CLIENTS) { "install an XMPP app" } " on this device, and log in with an account at any provider." }
+            p { a.button.primary href=(uri) { "Add the contact" } }
+        }
+    }
+}
+
+pub(super) fn invitation(form: &InvitationForm<'_>) -> Markup {
+    let host = form.host;
     html! {
         p { (host) " is an XMPP chat service. To use it, " a href=(CLIENTS) { "install an XMPP app" } "." }
-        @if let Some(uri) = uri {
+        @if let Some(uri) = form.uri {
             section {
                 h2 { "Create your account in the app" }
                 p { "This button works once the app is installed on this device." }
+                @if let Some(inviter) = form.inviter { p { "If you have an XMPP account already, it adds " (inviter) " as a contact." } }
                 p { a.button.primary href=(uri) { "Open the app" } }
             }
         }
@@ -71,8 +88,8 @@ pub(super) fn invitation(
             h2 { "Create your account here" }
             form.fields method="post" {
                 label for="username" { "Username" }
-                input #username name="username" value=(invitation.name.as_deref().unwrap_or(typed_name))
-                    readonly[invitation.name.is_some()] autocomplete="username" autocapitalize="none" required;
+                input #username name="username" value=(form.assigned_name.unwrap_or(form.typed_name))
+                    readonly[form.assigned_name.is_some()] autocomplete="username" autocapitalize="none" required;
                 small { "Your address is this name, followed by @" (host) "." }
                 (password_fields())
                 button.primary { "Create account" }

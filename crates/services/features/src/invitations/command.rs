@@ -2,9 +2,11 @@
 
 use data_encoding::BASE32_NOPAD;
 use futures_util::FutureExt;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+use rookery_auth::{RegistrationInvitation, UserInvitation};
 use rookery_extension::{
     AdHocCommand, FeatureAction, FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext,
+    VirtualHost,
 };
 use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
@@ -50,7 +52,7 @@ impl AdHocCommand for InviteCommand {
             has_registered: false,
             credential_version: Some(context.account.access.version(None)),
         };
-        let link = link(&account, &invitation, context.host.invitations);
+        let link = link(&account, &invitation, context.host);
         let mut writes: Vec<_> = expired.iter().map(ContactInvitation::removal).collect();
         writes.push(invitation.write());
         open.push(invitation);
@@ -79,16 +81,26 @@ fn token() -> Result<String, getrandom::Error> {
     Ok(BASE32_NOPAD.encode(&random))
 }
 
-/// Builds the result form with the link that the user shares.
-fn link(account: &BareJid, invitation: &ContactInvitation, registers: bool) -> DataForm {
-    // The localpart must be percent-encoded in an XMPP URI (RFC 5122 §2.7.2).
-    let name = utf8_percent_encode(account.local().unwrap_or_default(), NON_ALPHANUMERIC);
-    let (host, token) = (account.domain(), &invitation.token);
-    let ibr = if registers { ";ibr=y" } else { "" };
-    let uri = format!("xmpp:{name}@{host}?roster;preauth={token}{ibr}");
+/// Builds the result form with the links that the user shares.
+fn link(account: &BareJid, invitation: &ContactInvitation, host: &VirtualHost) -> DataForm {
+    let (inviter, token) = (account.clone(), invitation.token.clone());
+    let page = host.http_url.as_ref();
+    let page = page
+        .filter(|_| host.abuse.signup.invitation_page)
+        .map(|base| {
+            let host = utf8_percent_encode(account.domain(), CONTROLS);
+            format!(
+                "{base}{}?for={host}&token={token}",
+                RegistrationInvitation::PAGE
+            )
+        });
+    let uri = UserInvitation { inviter, token }.uri(host.invitations);
     let expires = date::format(i64::try_from(invitation.expires).unwrap_or(i64::MAX));
     let text = |name| FormField::new(name).with_type(FormFieldType::TextSingle);
-    DataForm::of_kind(FormType::Result, "urn:xmpp:invite#invitation")
-        .with_field(text("uri").with_label("Link").with_value(uri))
-        .with_field(text("expire").with_label("Valid until").with_value(expires))
+    let mut form = DataForm::of_kind(FormType::Result, "urn:xmpp:invite#invitation")
+        .with_field(text("uri").with_label("Link").with_value(uri));
+    if let Some(page) = page {
+        form = form.with_field(text("landing-url").with_label("Web page").with_value(page));
+    }
+    form.with_field(text("expire").with_label("Valid until").with_value(expires))
 }

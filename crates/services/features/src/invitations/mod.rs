@@ -6,7 +6,6 @@
 
 mod command;
 mod records;
-mod registration;
 #[cfg(test)]
 mod tests;
 
@@ -22,13 +21,12 @@ use serde::{Deserialize, Serialize};
 
 use self::command::InviteCommand;
 use self::records::{OpenInvitations, PendingSubscriptionToInviter};
-pub(crate) use self::registration::RegistrationInvitation;
 use crate::FeaturesConfigError;
 
 /// The element that holds a token (XEP-0379 §3.4).
 pub(crate) const PREAUTH: &str = "preauth";
 /// The namespace of `<preauth/>`.
-pub(crate) const NAMESPACE: &str = "urn:xmpp:pars:0";
+pub(crate) const NAMESPACE: &str = rookery_auth::UserInvitation::NAMESPACE;
 
 /// `[features.invitations]`: invitation links that users create (XEP-0401). Whether invitees may register an
 /// account is set per host, by `invitations` in `[[host]]`.
@@ -99,7 +97,7 @@ impl Feature for InvitationsFeature {
                     title: "Ad-hoc Account Invitation Generation",
                     version: "0.6.0",
                     status: SupportStatus::Partial,
-                    note: "Users can invite contacts. Invitations to create an account come from `rookery invitation create`, not from an ad-hoc command; only they have a landing page.",
+                    note: "Users can invite contacts. Invitations to create an account come from `rookery invitation create`, not from an ad-hoc command. Users' invitations have a landing page with `abuse.signup.invitation_page`.",
                 },
                 SupportedStandard {
                     document: "XEP-0379",

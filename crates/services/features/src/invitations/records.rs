@@ -1,26 +1,15 @@
 //! Invitation records, stored with the inviting account and with the invited one.
 
-use std::sync::Arc;
-
-use rookery_auth::{AccountManager, StoredInvitation};
+use rookery_auth::{StoredInvitation, UserInvitation};
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement};
-use rookery_storage::{
-    AccountAccess, AccountDataStore, AccountRecord, AccountRecordWrite, RosterItem, RosterUpdate,
-    RosterWrite, SearchTerm, StoreError, Subscription, WriteFencingToken,
-};
+use rookery_storage::records::StoredElement;
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
-use super::{NAMESPACE, PREAUTH};
-
 const INVITATION: &str = StoredInvitation::KIND;
-const INVITED_BY: &str = "invited_by";
-
-/// The name of the store's search index field that holds invitation tokens. It finds an invitation
-/// among all accounts of a host.
-const TOKEN: &str = "token";
+const INVITED_BY: &str = UserInvitation::REQUEST_KIND;
 
 /// An invitation that a user has created for a future contact (XEP-0401).
 #[derive(Clone, PartialEq, Eq)]
@@ -44,13 +33,6 @@ pub(super) struct PendingSubscriptionToInviter {
     pub(super) token: Element,
 }
 
-/// A user's invitation that an unauthenticated client has presented in order to register an account.
-#[derive(Clone, Debug)]
-pub(crate) struct UserInvitation {
-    inviter: BareJid,
-    invitation: ContactInvitation,
-}
-
 // === impl ContactInvitation ===
 
 impl ContactInvitation {
@@ -61,12 +43,7 @@ impl ContactInvitation {
             has_registered: self.has_registered,
             credential_version: self.credential_version,
         };
-        AccountRecordWrite::Put {
-            kind: INVITATION,
-            name: self.token.clone(),
-            value: stored.to_record(),
-            terms: vec![term(&self.token)],
-        }
+        stored.write(&self.token)
     }
 
     pub(super) fn removal(&self) -> AccountRecordWrite {
@@ -93,13 +70,6 @@ impl std::fmt::Debug for ContactInvitation {
         f.debug_struct("ContactInvitation")
             .field("expires", &self.expires)
             .finish_non_exhaustive()
-    }
-}
-
-fn term(token: &str) -> SearchTerm {
-    SearchTerm {
-        field: TOKEN,
-        text: token.to_owned(),
     }
 }
 
@@ -169,115 +139,5 @@ impl AccountData for PendingSubscriptionToInviter {
             .map_err(|_| StoreError::Corrupt("invalid inviter JID".into()))?;
         let StoredElement(token) = StoredElement::from_record(&datum.value)?;
         Ok(Some(Self { inviter, token }))
-    }
-}
-
-// === impl UserInvitation ===
-
-impl UserInvitation {
-    /// Finds the invitation with this token on a host, if it is still valid for registration.
-    pub(crate) async fn find(
-        store: &Arc<dyn AccountDataStore>,
-        host: &str,
-        token: &str,
-        now: u64,
-    ) -> Result<Option<Self>, StoreError> {
-        if token.is_empty() {
-            return Ok(None);
-        }
-        // The store's search matches by prefix, so the full token is compared again below.
-        let found = store
-            .find_data(host, INVITATION, vec![term(token)], 1)
-            .await?;
-        let Some((inviter, datum)) = found.into_iter().next() else {
-            return Ok(None);
-        };
-        let invitation = ContactInvitation::read(&datum)?;
-        let is_good = invitation.token == token && now < invitation.expires;
-        let found = Self {
-            inviter,
-            invitation,
-        };
-        Ok((is_good && found.is_open(&**store, now).await?).then_some(found))
-    }
-
-    /// Whether the invitation is still unused, and neither revoked nor suspended by a ban.
-    pub(crate) async fn is_open(
-        &self,
-        store: &dyn AccountDataStore,
-        now: u64,
-    ) -> Result<bool, StoreError> {
-        let access = AccountAccess::read(store, &self.inviter).await?;
-        let stored = store.read_data(&self.inviter, INVITATION, Some(&self.invitation.token));
-        let stored = stored
-            .await?
-            .first()
-            .map(ContactInvitation::read)
-            .transpose()?;
-        Ok(stored.is_some_and(|it| {
-            !it.has_registered && access.allows(it.credential_version, None, now)
-        }))
-    }
-
-    /// Whether two invitees presented the same invitation token.
-    pub(crate) fn has_same_token(&self, other: &Self) -> bool {
-        self.invitation.token == other.invitation.token
-    }
-
-    /// Marks the invitation as used for registration, so that it cannot create a second account. The new account will
-    /// add the inviter as a contact when it first comes online.
-    pub(crate) async fn record_registration(
-        self,
-        account: &BareJid,
-        records: &QuotaLimitedRecordStore,
-        store: &Arc<dyn AccountDataStore>,
-    ) -> Result<(), StoreError> {
-        let token =
-            Element::new(PREAUTH, NAMESPACE).with_attribute("token", self.invitation.token.clone());
-        let used = ContactInvitation {
-            has_registered: true,
-            ..self.invitation
-        };
-        store
-            .update_data(
-                records.update(&self.inviter, vec![used.write()]),
-                WriteFencingToken::NONE,
-            )
-            .await?;
-        let invited_by = AccountRecordWrite::Put {
-            kind: INVITED_BY,
-            name: self.inviter.to_string(),
-            value: StoredElement(token).to_record(),
-            terms: Vec::new(),
-        };
-        let writes = vec![
-            invited_by,
-            AccountManager::pre_approval_record(&self.inviter),
-        ];
-        store
-            .update_data(records.update(account, writes), WriteFencingToken::NONE)
-            .await?;
-        // RFC 6121 §3.4: pre-approve the inviter's subscription request.
-        let contact = RosterItem {
-            jid: self.inviter,
-            name: None,
-            groups: Vec::new(),
-            subscription: Subscription::None,
-            pending_out: false,
-            approved: true,
-            pending_in: None,
-            listed: true,
-            changed: 1,
-        };
-        let update = RosterUpdate {
-            account: account.clone(),
-            version: 1,
-            floor: 0,
-            writes: vec![RosterWrite::Put(contact)],
-        };
-        store
-            .update_roster(update, WriteFencingToken::NONE)
-            .await
-            .map(|_| ())
     }
 }

@@ -1,11 +1,15 @@
 //! XEP-0077 §3, §4: the registration form, as legacy fields and as a data form.
 
+use rookery_abuse::SignupRules;
 use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_xml::Element;
 
 use super::NAMESPACE;
+
+/// The namespace of XEP-0066.
+const OUT_OF_BAND: &str = "jabber:x:oob";
 
 /// An in-band registration request.
 pub(super) enum RegistrationRequest {
@@ -95,13 +99,28 @@ impl RegistrationFields {
 }
 
 /// Builds the form for a new user (§3.1).
-pub(super) fn empty() -> Element {
-    let instructions = "Choose a name and a password.";
+pub(super) fn empty(rules: &SignupRules) -> Element {
+    let instructions = match rules.min_password_length {
+        0 => "Choose a name and a password.".to_owned(),
+        min => format!("Choose a name, and a password with at least {min} characters."),
+    };
+    let instructions = instructions.as_str();
     let form = form(instructions, None);
     query(instructions)
         .with_child(Element::new("username", NAMESPACE))
         .with_child(Element::new("password", NAMESPACE))
         .with_child(form.to_element())
+}
+
+/// Builds the redirection to a web page (§5). Conversations would prefer any field to the URL, and Monal shows only the
+/// instructions.
+pub(super) fn redirection(url: &str) -> Element {
+    let link = Element::new("url", OUT_OF_BAND).with_text(url);
+    query(&redirection_text(url)).with_child(Element::new("x", OUT_OF_BAND).with_child(link))
+}
+
+pub(super) fn redirection_text(url: &str) -> String {
+    format!("To register, visit {url}")
 }
 
 /// Builds the form for a user who is already registered (§3.1).
@@ -116,12 +135,12 @@ pub(super) fn registered(account: &BareJid) -> Element {
         .with_child(form.to_element())
 }
 
-fn query(instructions: &'static str) -> Element {
+fn query(instructions: &str) -> Element {
     let instructions = Element::new("instructions", NAMESPACE).with_text(instructions);
     Element::new("query", NAMESPACE).with_child(instructions)
 }
 
-fn form(instructions: &'static str, name: Option<&str>) -> DataForm {
+fn form(instructions: &str, name: Option<&str>) -> DataForm {
     let username = FormField::new("username")
         .with_type(FormFieldType::TextSingle)
         .with_label("Name")
@@ -133,7 +152,7 @@ fn form(instructions: &'static str, name: Option<&str>) -> DataForm {
         .required();
     DataForm::of_kind(FormType::Form, NAMESPACE)
         .with_title("Account")
-        .with_instructions(instructions)
+        .with_instructions(instructions.to_owned())
         .with_field(username)
         .with_field(password)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
+use rookery_auth::RegistrationInvitation;
 use rookery_extension::{IqMethod, PreLoginIqHandler, VirtualHost};
 use rookery_stanza::{Condition, StanzaError};
 use rookery_storage::records::to_stanza_error;
@@ -17,7 +18,7 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::signup::SignupHandler;
-use crate::invitations::{NAMESPACE, PREAUTH, RegistrationInvitation};
+use crate::invitations::{NAMESPACE, PREAUTH};
 
 /// The stream feature that advertises registration with an invitation token (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
@@ -75,6 +76,12 @@ impl ConnectionsWithInviteToken {
         has_room
     }
 
+    /// Whether this connection has presented a valid token.
+    pub(super) fn contains(&self, peer: SocketAddr, now: Instant) -> bool {
+        let guests = self.connections.lock();
+        guests.get(&peer).is_some_and(|it| now < it.until)
+    }
+
     /// Removes and returns the invitation that this connection presented. Other connections that presented the same
     /// token can no longer register with it.
     pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<RegistrationInvitation> {
@@ -115,15 +122,8 @@ impl PreLoginIqHandler for InvitationTokenHandler {
         let (inner, host) = (self.0.inner.clone(), host.clone());
         let shown = async move {
             inner.check_name_limit(peer).map_err(|(_, error)| error)?;
-            let now = inner.clock.unix_millis();
-            let found = RegistrationInvitation::find(
-                &inner.accounts,
-                &inner.store,
-                host.name(),
-                &token,
-                now,
-            )
-            .await;
+            let records = inner.accounts.host_records(host.name());
+            let found = records.find_invitation(&token).await;
             let Some(contact) = found.map_err(|error| to_stanza_error(&error))? else {
                 let error = StanzaError::new(Condition::ItemNotFound);
                 return Err(error.with_text("this invitation is unknown, was used, or has expired"));

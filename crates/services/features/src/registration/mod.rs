@@ -15,11 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_auth::{AccountError, AccountManager, PasswordChanger};
+use rookery_auth::{AccountError, AccountManager, PasswordChanger, SignupPolicy};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
     IqHandler, IqHandlerScope, SenderRelationToAccount, SupportStatus, SupportedStandard,
+    VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::jid::enforce_localpart;
@@ -33,7 +34,7 @@ use self::form::{RegistrationFields, RegistrationRequest};
 use self::invited::InvitationTokenHandler;
 use self::signup::SignupHandler;
 use crate::{FeatureDependencies, FeaturesConfigError};
-use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
+use rookery_storage::records::to_stanza_error;
 
 /// The XEP-0077 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "jabber:iq:register";
@@ -167,6 +168,18 @@ impl RegistrationConfig {
         names.any(|name| enforce_localpart(name).is_ok_and(|name| name == wanted))
     }
 
+    /// The settings that apply to a host's sign-ups.
+    pub fn policy(&self, host: &VirtualHost) -> SignupPolicy {
+        let names = self.reserved_names.iter();
+        let names = names.filter_map(|name| enforce_localpart(name).ok());
+        SignupPolicy {
+            rules: host.abuse.signup.clone(),
+            reserved_names: names.collect(),
+            accounts_per_address: self.accounts_per_address,
+            window: self.window(),
+        }
+    }
+
     fn window(&self) -> Duration {
         Duration::from_secs(self.window_seconds)
     }
@@ -177,7 +190,6 @@ impl RegistrationConfig {
 impl RegistrationFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &QuotaLimitedRecordStore,
         parts: &FeatureDependencies,
     ) -> Self {
         let counted = parts.metrics.counters2(
@@ -185,7 +197,7 @@ impl RegistrationFeature {
             "In-band registration, password change and account removal requests, by action and result.",
         );
         Self {
-            signup: SignupHandler::new(settings, records, parts, counted.clone()),
+            signup: SignupHandler::new(settings, parts, counted.clone()),
             changes: AccountManagementIqHandler {
                 settings: settings.clone(),
                 accounts: parts.accounts.clone(),
@@ -214,25 +226,12 @@ impl AccountManagementIqHandler {
     /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
     /// user cannot fill the password hashing queue.
     fn change_password(&self, context: &IqContext<'_>, submission: RegistrationFields) -> IqAnswer {
-        if !self.settings.get().registration.change_password {
-            return self.refuse(RegistrationAction::ChangePassword, Condition::NotAllowed);
-        }
-        // A bare sender is a privileged component (XEP-0356), which could then log in as the administrator.
-        if context.from.is_bare() && self.accounts.is_administrator(context.account.jid) {
-            return self.refuse(RegistrationAction::ChangePassword, Condition::Forbidden);
-        }
-        // Refuse a missing or empty username or password, so that the old password stays.
-        let Some((username, password)) = submission.complete() else {
-            return self.refuse(RegistrationAction::ChangePassword, Condition::BadRequest);
+        let password = match self.new_password(context, submission) {
+            Ok(password) => password,
+            Err(error) => return self.refuse(RegistrationAction::ChangePassword, error),
         };
-        // §3.1.1: an authenticated user cannot register a second account.
-        let account = context.account.jid;
-        let named = BareJid::from_parts(Some(&username), account.domain());
-        if !named.is_ok_and(|it| it == *account || it.nodeprep_form().as_ref() == Some(account)) {
-            return self.refuse(RegistrationAction::ChangePassword, Condition::NotAcceptable);
-        }
         let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
-        let (account, session) = (account.clone(), requesting_session(context));
+        let (account, session) = (context.account.jid.clone(), requesting_session(context));
         let change = async move {
             let changed = accounts.change_password(&account, &session, password).await;
             let Some(changed) = changed.transpose() else {
@@ -268,6 +267,36 @@ impl AccountManagementIqHandler {
             }
         };
         IqAnswer::Ordered(change.boxed())
+    }
+
+    /// Returns the submitted password, if the requester may change to it.
+    fn new_password(
+        &self,
+        context: &IqContext<'_>,
+        submission: RegistrationFields,
+    ) -> Result<String, StanzaError> {
+        let account = context.account.jid;
+        if !self.settings.get().registration.change_password {
+            return Err(Condition::NotAllowed.into());
+        }
+        // A bare sender is a privileged component (XEP-0356), which could then log in as the administrator.
+        if context.from.is_bare() && self.accounts.is_administrator(account) {
+            return Err(Condition::Forbidden.into());
+        }
+        // Refuse a missing or empty username or password, so that the old password stays.
+        let (username, password) = submission.complete().ok_or(Condition::BadRequest)?;
+        // §3.1.1: an authenticated user cannot register a second account.
+        let named = BareJid::from_parts(Some(&username), account.domain());
+        if !named.is_ok_and(|it| it == *account || it.nodeprep_form().as_ref() == Some(account)) {
+            return Err(Condition::NotAcceptable.into());
+        }
+        let rules = &context.host.abuse.signup;
+        match rules.check_password(account.local().unwrap_or_default(), &password) {
+            Ok(()) => Ok(password),
+            Err(rule) => {
+                Err(StanzaError::new(Condition::NotAcceptable).with_text(rule.to_string()))
+            }
+        }
     }
 
     /// Removes the account (§3.2). Sends the result, then notifies the contacts and ends all sessions.
@@ -316,11 +345,11 @@ impl AccountManagementIqHandler {
         IqAnswer::Ordered(removal.boxed())
     }
 
-    fn refuse(&self, action: RegistrationAction, condition: Condition) -> IqAnswer {
+    fn refuse(&self, action: RegistrationAction, error: impl Into<StanzaError>) -> IqAnswer {
         self.requests
             .of(action, RegistrationOutcome::Refused)
             .increment();
-        IqAnswer::Now(Err(condition.into()))
+        IqAnswer::Now(Err(error.into()))
     }
 }
 

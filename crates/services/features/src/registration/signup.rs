@@ -6,12 +6,11 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use rookery_auth::{AccountError, AccountManager};
+use rookery_abuse::BrokenSignupRule;
+use rookery_auth::{AccountError, AccountManager, RegistrationInvitation, Signup, SignupError};
 use rookery_extension::{IqMethod, IqRequest, PreLoginIqHandler, VirtualHost};
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings};
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::AccountDataStore;
-use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_telemetry::CounterFamily2;
 use rookery_xml::Element;
 
@@ -19,7 +18,6 @@ use super::form::{self, RegistrationFields, RegistrationRequest};
 use super::invited::ConnectionsWithInviteToken;
 use super::{NAMESPACE, RegistrationAction, RegistrationOutcome, stanza_error};
 use crate::FeatureDependencies;
-use crate::invitations::RegistrationInvitation;
 
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
@@ -29,8 +27,8 @@ const NAME_ATTEMPTS_PER_ACCOUNT: u32 = 10;
 
 /// Error text when an IP address exceeds its limit of username attempts.
 const TOO_MANY_NAMES: &str = "too many names were tried from your address; try again later";
-/// Error text when an IP address exceeds its limit of registrations.
-const TOO_MANY_ACCOUNTS: &str = "too many accounts were made from your address; try again later";
+/// Conversations shows no error texts, but recognises this one. The form's instructions have the minimum.
+const SHORT_PASSWORD: &str = "Please use a longer password.";
 
 /// Handles registration requests from unauthenticated connections.
 #[derive(Clone, Debug)]
@@ -41,8 +39,6 @@ pub(super) struct SignupHandler {
 #[derive(Debug)]
 pub(super) struct SignupState {
     pub(super) accounts: AccountManager,
-    records: QuotaLimitedRecordStore,
-    pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) clock: Clock,
     pub(super) invited_connections: ConnectionsWithInviteToken,
     settings: ReloadableSettings<crate::FeaturesConfig>,
@@ -56,7 +52,6 @@ pub(super) struct SignupState {
 impl SignupHandler {
     pub(super) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &QuotaLimitedRecordStore,
         parts: &FeatureDependencies,
         counted: CounterFamily2<RegistrationAction, RegistrationOutcome>,
     ) -> Self {
@@ -68,8 +63,6 @@ impl SignupHandler {
         Self {
             inner: Arc::new(SignupState {
                 accounts: parts.accounts.clone(),
-                records: records.clone(),
-                store: parts.store.clone(),
                 invited_connections: ConnectionsWithInviteToken::new(config.addresses),
                 clock: parts.clock.clone(),
                 settings: settings.clone(),
@@ -94,7 +87,7 @@ impl PreLoginIqHandler for SignupHandler {
 
     /// Requires TLS, so that passwords are never sent in clear text (§11).
     fn is_enabled(&self, host: &VirtualHost, secure: bool) -> bool {
-        (host.registration || host.invitations) && secure
+        (host.registration || host.invitations || !host.abuse.signup.url.is_empty()) && secure
     }
 
     fn handle(
@@ -106,7 +99,7 @@ impl PreLoginIqHandler for SignupHandler {
     ) -> BoxFuture<'static, Result<Option<Element>, StanzaError>> {
         let submission = match (payload.name(), RegistrationRequest::parse(method, &payload)) {
             ("query", Ok(RegistrationRequest::Fields)) => {
-                return ready(Ok(Some(form::empty()))).boxed();
+                return ready(Ok(Some(self.inner.form(host, peer)))).boxed();
             }
             ("query", Ok(RegistrationRequest::Submit(submission))) => submission,
             // An unauthenticated client has no account to remove (§3.2).
@@ -124,7 +117,10 @@ impl PreLoginIqHandler for SignupHandler {
                     tracing::info!(%account, peer = %peer.ip(), "account registered");
                     (RegistrationOutcome::Ok, Ok(None))
                 }
-                Err((done, error)) => (done, Err(error)),
+                Err((done, error)) => {
+                    tracing::debug!(peer = %peer.ip(), reason = error.text.as_deref(), "registration refused");
+                    (done, Err(error))
+                }
             };
             inner
                 .requests
@@ -139,6 +135,16 @@ impl PreLoginIqHandler for SignupHandler {
 // === impl SignupState ===
 
 impl SignupState {
+    /// The registration form, or the host's sign-up page for a client without an invitation.
+    fn form(&self, host: &VirtualHost, peer: SocketAddr) -> Element {
+        let rules = &host.abuse.signup;
+        if rules.url.is_empty() || self.invited_connections.contains(peer, self.clock.now()) {
+            form::empty(rules)
+        } else {
+            form::redirection(&rules.url)
+        }
+    }
+
     /// Registers an account. If the host requires an invitation, a client without one is refused
     /// first, so that it cannot find out which usernames exist.
     async fn register(
@@ -148,28 +154,22 @@ impl SignupState {
         peer: SocketAddr,
     ) -> Result<BareJid, (RegistrationOutcome, StanzaError)> {
         let invited = self.invited_connections.take(peer, self.clock.now());
-        if invited.is_none() && !host.registration {
-            let error = StanzaError::new(Condition::NotAllowed);
-            let text = "registration on this host requires an invitation";
-            return Err((RegistrationOutcome::Refused, error.with_text(text)));
+        let url = &host.abuse.signup.url;
+        if invited.is_none() && !(host.registration && url.is_empty()) {
+            let text = match &**url {
+                "" => "registration on this host requires an invitation".to_owned(),
+                url => form::redirection_text(url),
+            };
+            let error = StanzaError::new(Condition::NotAllowed).with_text(text);
+            return Err((RegistrationOutcome::Refused, error));
         }
         let made = self
             .create_account(submission, host, peer, invited.as_ref())
             .await;
-        let Some(contact) = invited else { return made };
-        match &made {
-            Ok(account) => {
-                let noted = contact.record_registration(account, &self.records, &self.store);
-                if let Err(error) = noted.await {
-                    tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must add them manually");
-                }
-            }
-            // Registration failed, so keep the invitation for this connection's next attempt
-            // (XEP-0445 §4).
-            Err(_) => drop(
-                self.invited_connections
-                    .add(peer, contact, self.clock.now()),
-            ),
+        // Keep the invitation for this connection's next attempt (XEP-0445 §4).
+        if let (Err(_), Some(invitation)) = (&made, invited) {
+            self.invited_connections
+                .add(peer, invitation, self.clock.now());
         }
         made
     }
@@ -186,10 +186,6 @@ impl SignupState {
                 RegistrationOutcome::of::<()>(&Err(error)),
                 StanzaError::new(Condition::NotAcceptable),
             )
-        };
-        let failed = |error: AccountError| {
-            let told = stanza_error(&error);
-            (RegistrationOutcome::of::<()>(&Err(error)), told)
         };
         let Some((username, password)) = submission.complete() else {
             return Err((
@@ -210,50 +206,19 @@ impl SignupState {
             ));
         }
         self.check_name_limit(peer)?;
-        if self
-            .accounts
-            .exists(account.as_str())
-            .await
-            .map_err(failed)?
-        {
+        let exists = self.accounts.exists(account.as_str()).await;
+        if exists.map_err(|error| refusal(error.into()))? {
             return Err((RegistrationOutcome::Refused, Condition::Conflict.into()));
         }
-
-        let check = self
-            .accounts
-            .hooks()
-            .check_registration(account.clone(), peer.ip());
-        check
-            .await
-            .map_err(|error| (RegistrationOutcome::Refused, *error))?;
-        if invited.is_none() {
-            self.check_rate_limit(&self.account_limiter, 1, peer, TOO_MANY_ACCOUNTS)?;
-        }
-        self.insert(account, password, invited)
-            .await
-            .map_err(failed)
-    }
-
-    async fn insert(
-        &self,
-        account: BareJid,
-        password: String,
-        invited: Option<&RegistrationInvitation>,
-    ) -> Result<BareJid, AccountError> {
-        match invited {
-            Some(RegistrationInvitation::Host(invitation)) => {
-                let records = self.accounts.host_records(account.domain());
-                records.redeem(invitation, account, password).await
-            }
-            Some(RegistrationInvitation::User(invitation))
-                if !invitation
-                    .is_open(&*self.store, self.clock.unix_millis())
-                    .await? =>
-            {
-                Err(AccountError::InvalidLink)
-            }
-            _ => self.accounts.create(account.as_str(), password).await,
-        }
+        let policy = self.settings.get().registration.policy(host);
+        let signup = Signup {
+            account,
+            address: peer.ip(),
+            invitation: invited,
+        };
+        let admit = || invited.is_some() || self.admit(&self.account_limiter, 1, peer);
+        let made = self.accounts.sign_up(&policy, signup, password, admit);
+        made.await.map_err(refusal)
     }
 
     /// Counts a username attempt against the IP address's limit.
@@ -261,34 +226,45 @@ impl SignupState {
         &self,
         peer: SocketAddr,
     ) -> Result<(), (RegistrationOutcome, StanzaError)> {
-        self.check_rate_limit(
-            &self.name_limiter,
-            NAME_ATTEMPTS_PER_ACCOUNT,
-            peer,
-            TOO_MANY_NAMES,
-        )
+        if self.admit(&self.name_limiter, NAME_ATTEMPTS_PER_ACCOUNT, peer) {
+            return Ok(());
+        }
+        let error = StanzaError::new(Condition::ResourceConstraint);
+        Err((
+            RegistrationOutcome::Limited,
+            error.with_text(TOO_MANY_NAMES),
+        ))
     }
 
-    /// Counts an attempt against the rate limit of the peer's IP address. The limit is
-    /// `accounts_per_address` multiplied by `times`. `otherwise` is the error text for a peer that
-    /// exceeds it.
-    fn check_rate_limit(
-        &self,
-        limiter: &Mutex<IpRateLimiter>,
-        times: u32,
-        peer: SocketAddr,
-        otherwise: &'static str,
-    ) -> Result<(), (RegistrationOutcome, StanzaError)> {
+    /// Counts an attempt against this node's rate limit of the peer's IP address, which is `accounts_per_address`
+    /// multiplied by `times`.
+    fn admit(&self, limiter: &Mutex<IpRateLimiter>, times: u32, peer: SocketAddr) -> bool {
         let settings = self.settings.get();
         let config = &settings.registration;
         let most = config.accounts_per_address.saturating_mul(times);
         let mut limiter = limiter.lock();
         let limiter = limiter.set_limit(most, config.window());
-        if limiter.admit(peer.ip(), self.clock.now()) {
-            return Ok(());
-        }
-        tracing::debug!(peer = %peer.ip(), "registration refused: {otherwise}");
-        let error = StanzaError::new(Condition::ResourceConstraint);
-        Err((RegistrationOutcome::Limited, error.with_text(otherwise)))
+        limiter.admit(peer.ip(), self.clock.now())
     }
+}
+
+/// Maps a failed sign-up to its metric label, and the stanza error for the client.
+fn refusal(error: SignupError) -> (RegistrationOutcome, StanzaError) {
+    use RegistrationOutcome::{Limited, Refused};
+    let text = error.to_string();
+    let (outcome, condition, text) = match error {
+        SignupError::Account(error) => {
+            let told = stanza_error(&error);
+            return (RegistrationOutcome::of::<()>(&Err(error)), told);
+        }
+        SignupError::Check(error) => return (Refused, *error),
+        SignupError::Limited => (Limited, Condition::ResourceConstraint, text),
+        // Clients then ask for another name, even if they show no text.
+        SignupError::Rule(BrokenSignupRule::Lookalike) => (Refused, Condition::Conflict, text),
+        SignupError::Rule(BrokenSignupRule::ShortPassword(_)) => {
+            (Refused, Condition::NotAcceptable, SHORT_PASSWORD.to_owned())
+        }
+        SignupError::Rule(_) => (Refused, Condition::NotAcceptable, text),
+    };
+    (outcome, StanzaError::new(condition).with_text(text))
 }

@@ -45,11 +45,7 @@ impl RegistrationTestHost {
             ..crate::FeaturesConfig::default()
         });
         Self {
-            registration: RegistrationFeature::new(
-                &settings,
-                &QuotaLimitedRecordStore::new(store.clone(), u64::MAX),
-                &parts_on(store.clone()),
-            ),
+            registration: RegistrationFeature::new(&settings, &parts_on(store.clone())),
             store,
             host: Arc::new(VirtualHost {
                 registration: true,
