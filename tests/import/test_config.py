@@ -43,24 +43,31 @@ host_config:
   program.test: {auth_method: external, extauth_program: /bin/cat -u, extauth_pool_size: 2}
   guest.test: {auth_method: anonymous}
 modules:
-  mod_block_strangers: {}
+  mod_block_strangers: {allow_local_users: false}
   mod_client_state: {queue_presence: false, queue_chat_states: false}
   mod_disco: {server_info: [{modules: all, name: abuse-addresses, urls: ["mailto:abuse@one.test"]}]}
   mod_fail2ban: {c2s_max_auth_failures: 5, c2s_auth_ban_lifetime: 1 hour}
   mod_http_upload: {put_url: "https://files.one.test/@HOST@", max_size: 1000000}
   mod_http_upload_quota: {max_days: 30}
+  mod_invites: {access_create_account: local, landing_page: auto, max_invites: 5}
   mod_mam: {default: always}
   mod_muc:
     history_size: 5
     max_users: 500
+    access_admin: configure
+    max_user_conferences: 20
+    min_presence_interval: 4
     default_room_options:
       {anonymous: false, allowpm: none, title: Room, description: New, lang: de, max_users: 37,
        password_protected: true, password: room-secret}
+  mod_muc_rtbl: {rtbl_server: lists.test}
+  mod_pres_counter: {}
   mod_proxy65: {hostname: proxy.one.test}
   mod_pubsub: {max_items_node: 10}
   mod_push: {include_sender: true}
   mod_push_keepalive: {resume_timeout: 72 hours}
-  mod_register: {}
+  mod_register:
+    {access: {allow: {user_regexp: "^[a-z]+$"}}, password_strength: 32, registration_watchers: [alice@one.test]}
   mod_stream_mgmt: {resume_timeout: 0, ack_timeout: 30}
   mod_stun_disco:
     secret: turn-secret

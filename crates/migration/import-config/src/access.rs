@@ -90,19 +90,11 @@ impl<'a> Rule<'a> {
     fn results(&self, group: Group<'_>) -> Vec<&'a str> {
         let mut results = Vec::new();
         for clause in &self.0 {
-            let acls = clause.acls.iter();
-            let coverage = acls
-                .map(|acl| {
-                    acl.iter()
-                        .map(|it| it.coverage(group))
-                        .max()
-                        .unwrap_or(Coverage::Nobody)
-                })
-                .min();
-            if coverage != Some(Coverage::Nobody) {
+            let coverage = clause.coverage(group);
+            if coverage != Coverage::Nobody {
                 results.push(clause.result);
             }
-            if coverage.is_none_or(|it| it == Coverage::Everybody) {
+            if coverage == Coverage::Everybody {
                 return results;
             }
         }
@@ -132,6 +124,30 @@ impl<'a> Rule<'a> {
             .into_iter()
             .map(|it| it.parse::<u32>().ok());
         numbers.try_fold(1, |highest: i64, it| Some(highest.max(it?.into())))
+    }
+
+    /// A pattern for the names that the rule allows at a host, if it only denies short names or allows one pattern.
+    pub(crate) fn name_pattern(&self, host: &str) -> Option<String> {
+        let mut denied_length = 0;
+        for clause in &self.0 {
+            let coverage = clause.coverage(Group::Host(host));
+            match (clause.result, coverage, &*clause.acls) {
+                (_, Coverage::Nobody, _) => {}
+                ("deny", Coverage::Partial, [tests]) => {
+                    for test in tests {
+                        denied_length = denied_length.max(test.short_name_length()?);
+                    }
+                }
+                ("allow", Coverage::Everybody, _) if denied_length > 0 => {
+                    return Some(format!(".{{{},}}", denied_length + 1));
+                }
+                ("allow", Coverage::Partial, [tests]) if denied_length == 0 && tests.len() == 1 => {
+                    return tests.first()?.name_pattern();
+                }
+                _ => return None,
+            }
+        }
+        None
     }
 
     /// The values of all tests of this kind, such as `server`.
@@ -180,7 +196,45 @@ fn tests<'a>(host: &Host<'a>, kind: &'a str, values: Entry<'a>) -> Vec<Test<'a>>
     values.pairs().into_iter().map(test).collect()
 }
 
+impl Clause<'_> {
+    fn coverage(&self, group: Group<'_>) -> Coverage {
+        let widest = |acl: &Vec<Test<'_>>| acl.iter().map(|it| it.coverage(group)).max();
+        let acls = self.acls.iter().map(widest);
+        let acls = acls.map(|it| it.unwrap_or(Coverage::Nobody));
+        acls.min().unwrap_or(Coverage::Everybody)
+    }
+}
+
 impl Test<'_> {
+    /// The longest name that matches, if the test is about nothing but the length.
+    fn short_name_length(&self) -> Option<usize> {
+        let only = |allowed: &str, text: &str| text.chars().all(|it| allowed.contains(it));
+        match self.kind {
+            "user_glob" => only("?", &self.value).then_some(self.value.len()),
+            "user_regexp" => {
+                let inner = self.value.strip_prefix('^')?.strip_suffix('$')?;
+                match inner.strip_prefix(".{").and_then(|it| it.strip_suffix('}')) {
+                    Some(range) => range
+                        .rsplit(',')
+                        .next()?
+                        .parse::<u8>()
+                        .ok()
+                        .map(usize::from),
+                    None => only(".?", inner).then(|| inner.matches('.').count()),
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// The test as a pattern for whole names, unless it has syntax that Rookery might read differently.
+    fn name_pattern(&self) -> Option<String> {
+        let text = &self.value;
+        let has_special = ["\\", "(?", "[:", "@"].map(|it| text.replace("\\.", "").contains(it));
+        (self.kind == "user_regexp" && !has_special.contains(&true))
+            .then(|| format!(".*(?:{text}).*"))
+    }
+
     fn coverage(&self, group: Group<'_>) -> Coverage {
         match self.matches(group) {
             Some(true) => Coverage::Everybody,

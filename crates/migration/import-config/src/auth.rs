@@ -47,8 +47,8 @@ pub(crate) fn translate(host: &Host<'_>, table: &mut Table, out: &mut Output) {
     ] {
         host.get(key).accept();
     }
-    registration(host, is_internal && !has_directory, table, out);
-    administrators(host, out);
+    crate::signup::translate(host, is_internal && !has_directory, table, out);
+    administrators(host, table, out);
 }
 
 fn directory(host: &Host<'_>, methods: &[&str], out: &mut Output) -> Option<Table> {
@@ -198,63 +198,8 @@ pub(crate) fn url_host(host: &str) -> String {
     }
 }
 
-fn registration(host: &Host<'_>, has_own_accounts: bool, table: &mut Table, out: &mut Output) {
-    let module = host.module("mod_register");
-    let allows = |key, group| Rule::access(host, module.get(key), "all").allows(group);
-    let users = Group::Host(&host.name);
-    let modules = module.get("allow_modules");
-    let conditions = [
-        ("access", allows("access", users)),
-        ("ip_access", allows("ip_access", Group::Anybody)),
-        (
-            "captcha_protected",
-            !module.get("captcha_protected").is_on(),
-        ),
-        (
-            "redirect_url",
-            module.get("redirect_url").text().is_none_or(str::is_empty),
-        ),
-        (
-            "allow_modules",
-            !modules.exists()
-                || modules
-                    .texts()
-                    .iter()
-                    .any(|it| matches!(*it, "all" | "mod_register")),
-        ),
-    ];
-    for (key, _) in conditions.iter().filter(|it| !it.1) {
-        module.get(key).note("restricts registration, so `registration` is off; see `invitations` and [webhooks.check]");
-    }
-    table.set(
-        "registration",
-        module.exists() && has_own_accounts && conditions.iter().all(|it| it.1),
-    );
-    let may_remove = allows("access_remove", users);
-    if !may_remove {
-        module
-            .get("access_remove")
-            .note("refuses some users, so features.registration.remove_account is off");
-    }
-    if has_own_accounts {
-        out.permit("features.registration.change_password", module.exists());
-        out.permit(
-            "features.registration.remove_account",
-            module.exists() && may_remove,
-        );
-    }
-    if let Some(seconds) = host
-        .get("registration_timeout")
-        .seconds()
-        .filter(|it| *it > 0)
-    {
-        out.set("features.registration.accounts_per_address", Some(1));
-        out.set("features.registration.window_seconds", Some(seconds));
-    }
-}
-
-/// Lists the accounts of the host that the rule `configure` admits.
-fn administrators(host: &Host<'_>, out: &mut Output) {
+/// Lists the accounts of the host that the rule `configure` admits. They own its rooms if `access_admin` admits them all.
+fn administrators(host: &Host<'_>, table: &mut Table, out: &mut Output) {
     let rule = Rule::access(
         host,
         host.module("mod_configure").get("access"),
@@ -262,6 +207,8 @@ fn administrators(host: &Host<'_>, out: &mut Output) {
     );
     let suffix = format!("@{}", host.name);
     let mut is_translated = rule.coverage(Group::Host(&host.name)) == Coverage::Nobody;
+    let room_access = host.module("mod_muc").get("access_admin");
+    let (room_rule, mut own_rooms) = (Rule::access(host, room_access, "none"), None);
     for user in rule.values("user") {
         let jid = if user.contains('@') {
             user.to_owned()
@@ -271,9 +218,15 @@ fn administrators(host: &Host<'_>, out: &mut Output) {
         if !jid.ends_with(&suffix) {
             out.note("access_rules.configure: an account administers only its own host; use a token for others");
         } else if rule.allows(Group::Account(&jid)) {
+            own_rooms = Some(own_rooms != Some(false) && room_rule.allows(Group::Account(&jid)));
             out.extend("admin.accounts", [jid]);
             is_translated = true;
         }
+    }
+    if own_rooms == Some(true) {
+        table.set("abuse.rooms.admins_own_rooms", true);
+        room_access
+            .note("only admin.accounts get an owner's rights, in the rooms of their own host");
     }
     if !is_translated {
         out.note(

@@ -13,6 +13,7 @@ mod load;
 mod modules;
 mod output;
 mod services;
+mod signup;
 mod spam;
 mod storage;
 #[cfg(test)]
@@ -59,7 +60,7 @@ pub fn translate(path: &Path) -> Result<Translation, String> {
         let mut table = Table::named(&host.name);
         auth::translate(host, &mut table, &mut out);
         modules::translate(host, &mut table, &mut out);
-        spam::translate(host, &mut out);
+        spam::translate(host, &mut table, &mut out);
         certificates.assign(&host.name, &mut table);
         out.hosts.push(table);
     }

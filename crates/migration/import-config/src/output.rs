@@ -104,8 +104,17 @@ impl Output {
 
     /// Adds the items that a list lacks. Without items, it creates an empty list.
     pub(crate) fn extend(&mut self, key: &'static str, items: impl IntoIterator<Item = String>) {
+        self.extend_values(key, items.into_iter().map(Value::from));
+    }
+
+    /// Like [`Self::extend`], for items of any type.
+    pub(crate) fn extend_values(
+        &mut self,
+        key: &'static str,
+        items: impl IntoIterator<Item = Value>,
+    ) {
         if let Value::Array(list) = self.settings.entry(key).or_insert(Value::Array(Vec::new())) {
-            for item in items.into_iter().map(Value::from) {
+            for item in items {
                 if !list.contains(&item) {
                     list.push(item);
                 }

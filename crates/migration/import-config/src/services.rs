@@ -132,7 +132,7 @@ fn rooms(hosts: &[Host<'_>], out: &mut Output) {
         {
             options
                 .get("access_admin")
-                .note("operators manage rooms with `rookery room` or the console");
+                .note("abuse.rooms.admins_own_rooms would give this right to all of admin.accounts, and to nobody else");
         }
         out.set("muc.lock_new_rooms", Some(false));
         out.limit("muc.max_occupants", options.get("max_users").number());

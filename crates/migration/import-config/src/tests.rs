@@ -61,7 +61,6 @@ fn options_are_translated() {
         modules: {mod_mam: {}} => archive.max_age_days = 0
         modules: {mod_register: {}} => host.0.registration = true
         modules: {mod_muc: {min_message_interval: 0.4}} => muc.messages_per_second = 3
-        modules: {mod_muc_rtbl: {rtbl_server: l.example}} => federation.block_list_nodes = [l.example/muc_bans_sha256]
         modules: {mod_muc: {host: rooms.@HOST@}} => muc.domains = [rooms.a.example, rooms.b.example]
         modules: {mod_muc: {access_create: local}} => muc.create = accounts
         modules: {mod_muc: {access_create: {allow: {server: '@HOST@'}}}} => muc.create = host
@@ -78,6 +77,38 @@ fn options_are_translated() {
 }
 
 #[test]
+fn defences_against_spam_are_translated() {
+    check("
+        modules: {mod_register: {redirect_url: 'https://@HOST@/join'}} => host.1.abuse.signup.url = https://b.example/join
+        modules: {mod_register: {redirect_url: 'http://a.example'}} => host.0.abuse =
+        modules: {mod_register: {registration_watchers: [root@a.example/pc]}} => host.0.abuse.signup.notify = [root@a.example]
+        modules: {mod_register: {password_strength: 32}} => host.0.abuse.signup.min_password_length = 7
+        modules: {mod_register: {access: [{deny: {user_glob: ['?', '??']}}, allow]}} => host.0.abuse.signup.name_pattern = .{3,}
+        modules: {mod_register: {access: [{deny: blocked}, {deny: {user_regexp: '^..?$'}}, allow]}} => host.0.abuse.signup.name_pattern = .{3,}
+        modules: {mod_register: {access: [{deny: {user_regexp: '^.{1,4}$'}}, allow]}} => host.0.registration = true
+        modules: {mod_register: {access: {allow: {user_regexp: '^[a-z]+$'}}}} => host.0.abuse.signup.name_pattern = .*(?:^[a-z]+$).*
+        modules: {mod_register: {}, mod_invites: {access_create_account: local}} => host.0.invitations = true
+        modules: {mod_invites: {token_expire_seconds: 90000}} => features.invitations.days = 2
+        modules: {mod_invites: {landing_page: auto}} => host.0.abuse.signup.invitation_page = true
+        registration_timeout: 10 min => features.registration.window_seconds = 600
+        modules: {mod_pres_counter: {}} => host.0.abuse.contacts.first_contacts = 5
+        modules: {mod_pres_counter: {count: 10, interval: 1 hour}} => host.0.abuse.contacts.first_contacts_per_day = 240
+        modules: {mod_block_strangers: {}} => features.strangers.messages = refuse
+        modules: {mod_block_strangers: {allow_local_users: false}} => host.0.abuse.contacts.strangers = refuse
+        modules: {mod_block_strangers: {allow_local_users: false, drop: false}} => host.0.abuse =
+        modules: {mod_antispam: {spam_jids_file: /j}} => abuse.block_list = [{ file = /j, scope = [strangers] }]
+        modules: {mod_antispam: {rtbl_services: [l.example]}} => abuse.block_list.0.node = l.example/spam_source_domains
+        modules: {mod_antispam: {spam_urls_file: /u}} => abuse.phrase_file = /u
+        modules: {mod_muc_rtbl: {rtbl_server: l.example}} => abuse.block_list = [{ node = l.example/muc_bans_sha256, scope = [rooms] }]
+        modules: {mod_muc: {min_presence_interval: 4}} => host.0.abuse.rooms.guest_burst = 90
+        modules: {mod_muc: {max_user_conferences: 20}} => host.0.abuse.rooms.per_account = 20
+        modules: {mod_muc: {access_admin: configure}} => host.0.abuse.rooms.admins_own_rooms = true
+    ");
+    let welcome = translated("modules: {mod_register: {welcome_message: {body: Hello}}}");
+    assert!(welcome.toml.contains("rookery motd set --welcome"));
+}
+
+#[test]
 fn closed_access_stays_closed() {
     check("
         acl: {blocked: {user: x}}; listen: [{port: 1, module: ejabberd_c2s, access: c2s}] => listener.c2s.address = [127.0.0.1:1]
@@ -85,6 +116,11 @@ fn closed_access_stays_closed() {
         modules: {mod_register: {ip_access: {allow: loopback}}} => host.0.registration = false
         modules: {mod_register: {access: undefined}} => host.0.registration = false
         modules: {mod_register: {access: [{deny: {user_glob: 'a*'}}, allow]}} => host.0.registration = false
+        modules: {mod_register: {access: [{deny: {user_regexp: '^.{9,}$'}}, allow]}} => host.0.registration = false
+        modules: {mod_register: {access: {allow: {user_regexp: '^\\W+$'}}}} => host.0.registration = false
+        modules: {mod_register: {redirect_url: 'http://a.example'}} => host.0.registration = false
+        modules: {mod_register: {}, mod_invites: {access_create_account: configure}} => host.0.invitations =
+        modules: {mod_muc: {access_admin: {allow: {user: other@a.example}}}} => host.0.abuse =
         modules: {mod_register: {captcha_protected: true}} => host.0.registration = false
         modules: {mod_register: {}}; auth_method: pam => host.0.registration = false
         modules: {mod_muc: {access: local}} => muc.domains = []
