@@ -23,6 +23,7 @@ pub mod metrics;
 pub mod record;
 pub mod records;
 pub mod removal;
+pub mod reports;
 mod roster;
 
 use std::fmt;

@@ -300,6 +300,7 @@ impl AccountManager {
             drop(self.log_out(&account).await);
             belongings.remove_account_data(&account).await?;
         }
+        rookery_storage::reports::erase_about(&*self.store, &self.hosts.to_vec(), &account).await?;
         let existed = self.store.delete_account(&account).await?;
         if existed {
             self.hooks

@@ -1,6 +1,6 @@
 //! Backup, restore, account deletion and upgrade, each with every kind of stored data.
 
-mod fixture;
+pub(crate) mod fixture;
 mod releases;
 mod subscriptions;
 
@@ -21,7 +21,7 @@ fn run(server: &Server, arguments: &[&str]) {
     assert!(output.status.success(), "{arguments:?}: {output:?}");
 }
 
-fn back_up(server: &Server) -> PathBuf {
+pub(crate) fn back_up(server: &Server) -> PathBuf {
     let file = server.directory().join("backup");
     run(
         server,
@@ -31,7 +31,7 @@ fn back_up(server: &Server) -> PathBuf {
 }
 
 /// The accounts, rooms and services in a backup.
-async fn contents(file: &Path) -> Vec<AccountBackup> {
+pub(crate) async fn contents(file: &Path) -> Vec<AccountBackup> {
     let (store, log) = (MemoryStore::new(), MemoryMessageLog::new());
     let target = RestoreTarget {
         accounts: &store,
@@ -107,6 +107,9 @@ async fn check_everything(server: &Server) {
     assert!(listed.starts_with(b"alice@localhost\n"));
     let tokens = server.command(&["token", "list"]).unwrap().stdout;
     assert!(String::from_utf8_lossy(&tokens).contains("helpdesk"));
+    let reports = server.command(&["abuse", "reports"]).unwrap().stdout;
+    let reports = String::from_utf8_lossy(&reports);
+    assert!(reports.contains("spammer@") && reports.contains("alice@"));
     assert!(fixture::has_host(server));
     crate::import_logins::check(server).await;
     assert!(fixture::has_group(server).await);
