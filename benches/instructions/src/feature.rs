@@ -29,6 +29,8 @@ pub(crate) fn installed() -> InstalledFeatures {
         accounts: accounts(store, &runtime),
         metrics: rookery_telemetry::MetricRegistry::new(),
         files: None,
+        occupants: None,
+        scope: TaskScope::new("features", runtime.handle().clone(), 1),
         upload_domains: DomainSet::default(),
         hosts: ReloadableSettings::default(),
     };

@@ -167,6 +167,8 @@ fn features() -> Result<InstalledFeatures, NodeError> {
         log: Arc::new(MemoryMessageLog::new()),
         archive: ReloadableSettings::new(config.archive),
         files: None,
+        occupants: None,
+        scope: TaskScope::new("features", runtime.handle().clone(), 1),
         upload_domains: DomainSet::default(),
         hosts: ReloadableSettings::default(),
         metrics,

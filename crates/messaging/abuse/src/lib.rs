@@ -48,7 +48,7 @@ mod signup;
 
 pub use config::{AbuseConfig, AbusePolicy, InvalidSetting, Preset};
 pub use contacts::{ContactRules, ContactsConfig, Strangers};
-pub use desk::{DeskConfig, DeskRules};
+pub use desk::{DeskConfig, DeskRules, OccupantResolver, ReportedOccupant};
 pub use lists::{ListScope, SpamListSource, SpamLists};
 pub use rooms::{RoomRules, RoomsConfig};
 pub use signup::{BrokenSignupRule, SignupConfig, SignupRules};

@@ -143,6 +143,10 @@ pub struct FeatureDependencies {
     pub hosts: ReloadableSettings<VirtualHosts>,
     /// The metrics registry.
     pub metrics: MetricRegistry,
+    /// Finds the accounts behind the occupants of local rooms.
+    pub occupants: Option<Arc<dyn rookery_abuse::OccupantResolver>>,
+    /// Owns the features' background tasks.
+    pub scope: rookery_lifecycle::TaskScope,
 }
 
 // === impl FeaturesConfig ===

@@ -15,7 +15,7 @@ use crate::{FeaturesConfig, catalog, disco, ping};
 
 /// The host's disco features that cannot be tested by sending an IQ get in their namespace. Each is paired with the
 /// name of the module that advertises it.
-const WITHOUT_REQUEST: [(&str, &str); 10] = [
+const WITHOUT_REQUEST: [(&str, &str); 11] = [
     (ns::COMMANDS, "commands"),
     (ns::CAPS, "caps"),
     (ns::OFFLINE, "offline"),
@@ -24,6 +24,7 @@ const WITHOUT_REQUEST: [(&str, &str); 10] = [
     (ns::FLEXIBLE_OFFLINE, "flexible_offline"),
     ("urn:xmpp:blocking", "blocking"),
     ("urn:xmpp:reporting:1", "reports"),
+    ("urn:xmpp:reporting:0", "reports"),
     ("jabber:iq:private", "private_storage"),
     ("http://jabber.org/protocol/address", "extended_addressing"),
 ];

@@ -215,6 +215,8 @@ impl NodeContext {
             archive,
             accounts,
             files,
+            occupants: Some(Arc::new(self.built_in.rooms.clone())),
+            scope: self.scopes.accounts.clone(),
             upload_domains: self.hosts.upload.clone(),
             hosts: self.hosts.table.clone(),
             metrics: self.registry.clone(),

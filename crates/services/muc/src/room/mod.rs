@@ -49,6 +49,7 @@ mod private_message;
 pub(crate) mod record;
 mod registration;
 mod removal;
+mod reported;
 mod roles;
 mod screening;
 #[cfg(test)]
