@@ -40,6 +40,17 @@ pub enum HookEvent {
     PendingMessage(ReportedMessage, usize),
     /// A detached session has ended while it was in rooms, so its client must wake up and rejoin them.
     SessionExpired(SessionKey),
+    /// A user or another server has reported an address (XEP-0377).
+    AbuseReported {
+        /// The reporter's host, or the host that another server has written to.
+        host: String,
+        /// The account or server that reports.
+        reporter: BareJid,
+        /// The address as the reporter has named it.
+        reported: Jid,
+        /// `spam`, `abuse` or `other`.
+        reason: &'static str,
+    },
     /// A room has changed.
     Room(BareJid, RoomChange),
 }

@@ -200,7 +200,9 @@ pub(crate) fn domains(event: &HookEvent) -> impl Iterator<Item = &str> {
         | HookEvent::AccountBanned(jid, _)
         | HookEvent::AccountUnbanned(jid)
         | HookEvent::PasswordChanged(jid) => (Some(jid.domain()), None),
-        HookEvent::HostAdded(host) | HookEvent::HostRemoved(host) => (Some(host.as_str()), None),
+        HookEvent::HostAdded(host)
+        | HookEvent::HostRemoved(host)
+        | HookEvent::AbuseReported { host, .. } => (Some(host.as_str()), None),
         HookEvent::Message(it) => (
             it.stanza.from.as_ref().map(Jid::domain),
             it.stanza.to.as_ref().map(Jid::domain),

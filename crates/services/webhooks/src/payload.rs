@@ -55,6 +55,8 @@ label! {
         RoomLeft = "room.left",
         /// A groupchat message.
         RoomMessage = "room.message",
+        /// An address was reported for spam or abuse.
+        AbuseReported = "abuse.reported",
     }
 }
 
@@ -69,6 +71,7 @@ impl EventType {
             HookEvent::AccountBanned(..) => Self::AccountBanned,
             HookEvent::AccountUnbanned(_) => Self::AccountUnbanned,
             HookEvent::PasswordChanged(_) => Self::PasswordChanged,
+            HookEvent::AbuseReported { .. } => Self::AbuseReported,
             HookEvent::HostAdded(_) => Self::HostAdded,
             HookEvent::HostRemoved(_) => Self::HostRemoved,
             HookEvent::PendingMessage(..) => Self::PendingMessage,
@@ -168,6 +171,15 @@ impl Fields {
             HookEvent::AccountBanned(jid, until) => fields
                 .with("jid", jid)
                 .with_optional("until", until.map(format_time)),
+            HookEvent::AbuseReported {
+                reporter,
+                reported,
+                reason,
+                ..
+            } => fields
+                .with("reporter", reporter)
+                .with("jid", reported)
+                .with("reason", reason),
             HookEvent::HostAdded(host) | HookEvent::HostRemoved(host) => fields.with("host", host),
             HookEvent::Room(room, change) => {
                 let fields = fields.with("room", room);
