@@ -191,6 +191,11 @@ impl IqHandler for BlockHandler {
         let told = contacts_changed(context.account, &before, &after);
         let default_list = privacy_lists::default_list(&context, &after);
         let (records, reports) = (self.records.clone(), self.reports.clone());
+        let (client, days) = (context.from.clone(), context.host.abuse.desk.report_days);
+        let reported = items.into_iter();
+        let reported = reported
+            .filter_map(request::BlockRequestItem::into_report)
+            .collect();
         let fence = context.account.fence;
         let change = async move {
             if !writes.is_empty() {
@@ -199,8 +204,7 @@ impl IqHandler for BlockHandler {
             let mut then = vec![push(block_push(&added))];
             then.extend(default_list.map(changed_push));
             then.extend(told);
-            let reported = items.iter().filter_map(request::BlockRequestItem::reported);
-            then.extend(reports.process(&account, reported));
+            then.extend(reports.process(&client, days, reported).await);
             // Send unavailable presence to the newly blocked addresses first. Once the block list
             // is updated, it would block that presence too.
             Ok(IqAnswerWithActions {

@@ -28,15 +28,14 @@ pub(super) struct BlockRequestItem {
 impl BlockRequestItem {
     fn parse(item: &Element) -> Result<Self, StanzaError> {
         let jid = item.attribute("jid").ok_or(Condition::BadRequest)?;
-        let report = item.child("report", reports::NAMESPACE);
         Ok(Self {
             jid: Jid::parse(jid).map_err(|_| Condition::JidMalformed)?,
-            report: report.cloned(),
+            report: reports::find_report(item.children().collect()),
         })
     }
 
-    pub(super) fn reported(&self) -> Option<(&Jid, &Element)> {
-        Some((&self.jid, self.report.as_ref()?))
+    pub(super) fn into_report(self) -> Option<(Jid, Element)> {
+        Some((self.jid, self.report?))
     }
 }
 

@@ -1,43 +1,52 @@
 //! XEP-0377: Blocking Command Reports.
 //!
-//! A report arrives inside a block request (`blocking/mod.rs`). It is counted, logged without its text, and
-//! forwarded to the addresses that the operator configures. If the reporter allows it, it also goes to the reported
-//! address's server (§5), but never to third parties. Reports from other servers about local accounts also go to
-//! the operator's addresses.
+//! A report arrives inside a block request (`blocking/mod.rs`). It is counted, logged without its text, stored if the
+//! host keeps reports, and forwarded to the addresses that the operator configures. If the reporter allows it, it also
+//! goes to the reported address's server (§5), but never to third parties. Reports from other servers about local
+//! accounts are stored and go to the operator's addresses too.
 
+mod evidence;
+mod payload;
+mod storing;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_delivery::{HookEvent, Hooks};
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, HostStanzaHandler, SupportStatus,
-    SupportedStandard, VirtualHost,
+    SupportedStandard, VirtualHost, VirtualHosts,
 };
-use rookery_lifecycle::{Clock, ReloadableSettings};
-use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType, ns};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
+use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType};
+use rookery_storage::reports::AbuseReport;
+use rookery_storage::{StoreAndMessageLog, StoreError};
 use rookery_telemetry::{CounterFamily, MetricLabel as _, label};
-use rookery_xml::{Element, XML_NAMESPACE};
+use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::evidence::EvidenceFinder;
+pub(crate) use self::payload::find_report;
+use self::payload::{message, report_in};
+use self::storing::{Novelty, RecentServerReports, ReportWriter};
 use crate::{FeatureDependencies, FeaturesConfigError};
 
 /// The XEP-0377 namespace, which is also the disco feature.
-pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
+const NAMESPACE: &str = "urn:xmpp:reporting:1";
+
+/// COMPAT: Gajim sends the reports of XEP-0377 0.2.
+const LEGACY_NAMESPACE: &str = "urn:xmpp:reporting:0";
 
 /// Namespace of the `<block/>` element that wraps a forwarded report, just as in the client's
 /// original block request.
 const BLOCKING: &str = "urn:xmpp:blocking";
 
 /// Maximum number of abuse reports from other servers that this node forwards to the operator per
-/// minute. The rest are only counted and logged.
+/// minute. The rest are only counted, logged and stored.
 const FORWARDED_PER_MINUTE: u32 = 20;
-
-/// COMPAT: the namespace of the `<jid/>` element in which Prosody puts the reported address, inside
-/// `<report/>`.
-const ADDRESS: &str = "urn:xmpp:jid:0";
 
 /// `[features.reports]`: handling of the spam and abuse reports that clients send when they block an address
 /// (XEP-0377).
@@ -47,7 +56,7 @@ const ADDRESS: &str = "urn:xmpp:jid:0";
 pub struct AbuseReportsConfig {
     /// Operator addresses, such as `abuse@example.org`, that get a message for each report. The sender is the
     /// reporting account, or the host if the report comes from another server.
-    /// If empty, reports are only counted and logged.
+    /// If empty, reports are only counted, logged, and stored for `abuse.desk.report_days`.
     pub forward_to: Vec<String>,
     /// Whether to forward a report to the reported address's server too, if the reporter allows it. The forwarded
     /// report does not name the reporter.
@@ -60,7 +69,7 @@ pub struct AbuseReportsConfig {
     pub max_reports: usize,
 }
 
-/// Counts, logs and forwards spam and abuse reports.
+/// Counts, logs, stores and forwards spam and abuse reports.
 #[derive(Clone, Debug)]
 pub struct AbuseReportsFeature {
     inner: Arc<AbuseReportsState>,
@@ -73,6 +82,12 @@ struct AbuseReportsState {
     received: CounterFamily<AbuseReportReason>,
     forwarded: Mutex<ReportForwardLimiter>,
     clock: Clock,
+    hosts: ReloadableSettings<VirtualHosts>,
+    hooks: Hooks,
+    evidence: EvidenceFinder,
+    writer: ReportWriter,
+    recent: Mutex<RecentServerReports>,
+    scope: TaskScope,
 }
 
 /// Per-minute limit on forwarding reports from other servers.
@@ -149,45 +164,139 @@ impl AbuseReportsFeature {
             ),
             forwarded: Mutex::default(),
             clock: parts.clock.clone(),
+            hosts: parts.hosts.clone(),
+            hooks: parts.accounts.hooks().clone(),
+            evidence: EvidenceFinder {
+                data: StoreAndMessageLog {
+                    store: Arc::clone(&parts.store),
+                    log: Arc::clone(&parts.log),
+                },
+                occupants: parts.occupants.clone(),
+            },
+            writer: ReportWriter {
+                store: Arc::clone(&parts.store),
+                dropped: parts.metrics.counter(
+                    "abuse_reports_dropped_total",
+                    "Spam and abuse reports that are missing from the abuse desk, because a limit \
+                     was reached or the store failed.",
+                ),
+            },
+            recent: Mutex::default(),
+            scope: parts.scope.clone(),
         };
         Self {
             inner: Arc::new(inner),
         }
     }
 
-    /// Processes the reports in one block request. An invalid report never fails the request (§6).
-    pub(crate) fn process<'a>(
+    /// Processes the reports in one block request of `client`, whose host keeps reports for `days`. An invalid report
+    /// never fails the request (§6).
+    pub(crate) async fn process(
         &self,
-        reporter: &BareJid,
-        reports: impl Iterator<Item = (&'a Jid, &'a Element)>,
+        client: &Jid,
+        days: u32,
+        reports: Vec<(Jid, Element)>,
     ) -> Vec<FeatureAction> {
-        let mut orders = Vec::new();
-        let settings = self.inner.settings.snapshot();
+        let (state, reporter, mut sent) = (&*self.inner, client.bare(), Vec::new());
+        let settings = state.settings.snapshot();
         let config = &settings.reports;
-        for (reported, report) in reports.take(config.max_reports) {
-            let reason = AbuseReportReason::of(report);
-            self.inner.local_reports.of(reason).increment();
+        for (reported, original) in reports.into_iter().take(config.max_reports) {
+            let reason = AbuseReportReason::of(&original);
+            state.local_reports.of(reason).increment();
             if reason == AbuseReportReason::Missing {
                 continue;
             }
-            tracing::info!(%reporter, %reported, reason = reason.value(), "a local user reported spam or abuse");
-            let allows_origin = report.child("report-origin", NAMESPACE).is_some();
-            let report = config.bounded(report);
-            orders.extend(
-                config
-                    .messages(reporter, reported, &report)
-                    .map(FeatureAction::Send),
-            );
-            let is_elsewhere = reported.domain() != reporter.domain();
-            if allows_origin && is_elsewhere && config.forward_to_origin {
-                let hosts = (Jid::parse(reporter.domain()), Jid::parse(reported.domain()));
-                if let (Ok(host), Ok(origin)) = hosts {
-                    let sent = message(&host.bare(), &origin, reported, &report);
-                    orders.push(FeatureAction::Send(sent));
+            let report = config.bounded(&original, &reported, None);
+            if days > 0 {
+                match state.store(client, &reported, &report, days).await {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(error) => state.writer.failed(&error),
                 }
             }
+            tracing::info!(%reporter, %reported, reason = reason.value(), "a local user reported spam or abuse");
+            state.emit(&reporter, &reported, reason, reporter.domain());
+            sent.extend(config.messages(&reporter, &reported, &report));
+            let allows_origin = original.child("report-origin", NAMESPACE).is_some();
+            let is_elsewhere = reported.domain() != reporter.domain();
+            if allows_origin && is_elsewhere && config.forward_to_origin {
+                let host = BareJid::from_prepared(reporter.domain());
+                let origin = BareJid::from_prepared(reported.domain());
+                let anonymous = config.bounded(&original, &reported, Some(&reporter));
+                sent.push(message(&host, origin.as_jid(), &reported, &anonymous));
+            }
         }
-        orders
+        sent.into_iter().map(FeatureAction::Send).collect()
+    }
+}
+
+impl AbuseReportsState {
+    /// Builds the record of a report, without its messages.
+    fn record(&self, reporter: &BareJid, reported: &Jid, report: &Element) -> AbuseReport {
+        let comment = report.child("text", NAMESPACE).map(Element::text);
+        AbuseReport {
+            reporter: reporter.to_string(),
+            reported: reported.to_string(),
+            sender: reported.to_string(),
+            time: self.clock.unix_millis(),
+            reason: AbuseReportReason::of(report).value().to_owned(),
+            comment: comment.unwrap_or_default().trim().to_owned(),
+            messages: Vec::new(),
+        }
+    }
+
+    /// Stores a local user's report with its evidence. Returns false for a duplicate.
+    async fn store(
+        &self,
+        client: &Jid,
+        reported: &Jid,
+        report: &Element,
+        days: u32,
+    ) -> Result<bool, StoreError> {
+        // At any other domain, the resource may be the nickname of a room's occupant.
+        let is_account = self.hosts.get().get(reported.domain()).is_some();
+        let reported = if is_account {
+            reported.bare().to_jid()
+        } else {
+            reported.clone()
+        };
+        let evidence = self.evidence.find(client, &reported, report).await?;
+        let mut record = self.record(&client.bare(), &reported, report);
+        record.messages = evidence.messages;
+        if let Some(account) = evidence.account {
+            record.sender = account.to_string();
+        }
+        self.writer.write(record, days).await
+    }
+
+    /// Stores another server's report in the background. Returns false for a duplicate.
+    fn store_later(&self, record: AbuseReport, days: u32) -> bool {
+        let novelty = self.recent.lock().note(&record);
+        if novelty == Novelty::OverLimit {
+            self.writer.dropped.increment();
+        } else if novelty == Novelty::New {
+            let writer = self.writer.clone();
+            let task = async move {
+                let account = BareJid::from_prepared(&record.reported);
+                let written = match writer.store.credentials(&account).await {
+                    Ok(Some(_)) => writer.write(record, days).await.map(drop),
+                    missing => missing.map(drop),
+                };
+                written.unwrap_or_else(|error| writer.failed(&error));
+            };
+            let spawned = self.scope.spawn("abuse report", task);
+            spawned.unwrap_or_else(|error| self.writer.failed(&error));
+        }
+        novelty != Novelty::Duplicate
+    }
+
+    fn emit(&self, reporter: &BareJid, reported: &Jid, reason: AbuseReportReason, host: &str) {
+        self.hooks.report(HookEvent::AbuseReported {
+            host: host.to_owned(),
+            reporter: reporter.clone(),
+            reported: reported.clone(),
+            reason: reason.value(),
+        });
     }
 }
 
@@ -203,31 +312,33 @@ impl HostStanzaHandler for AbuseReportsFeature {
             .bare();
         let is_message =
             matches!(message.kind, StanzaType::Message(kind) if kind != MessageType::Error);
-        let (reported, report) = report_in(message).filter(|_| is_message)?;
+        let children = message.children().ok().filter(|_| is_message)?;
+        let (reported, original) = report_in(&children)?;
         if reported.domain() != host.name() || reporter.domain() == host.name() {
             return None;
         }
-        let reason = AbuseReportReason::of(&report);
-        self.inner.received.of(reason).increment();
+        let (state, reason) = (&*self.inner, AbuseReportReason::of(&original));
+        state.received.of(reason).increment();
         if reason == AbuseReportReason::Missing {
             return Some(Vec::new());
         }
+        let (settings, days) = (state.settings.snapshot(), host.abuse.desk.report_days);
+        let report = settings.reports.bounded(&original, &reported, None);
+        if days > 0 && reported.local().is_some() {
+            let mut record = state.record(&reporter, reported.bare().as_jid(), &report);
+            record.messages = evidence::attached(&children, &original, &reported);
+            if !state.store_later(record, days) {
+                return Some(Vec::new());
+            }
+        }
         tracing::info!(%reporter, %reported, reason = reason.value(), "another server reported spam or abuse");
-        if !self
-            .inner
-            .forwarded
-            .lock()
-            .take(self.inner.clock.unix_millis())
-        {
+        if !state.forwarded.lock().take(state.clock.unix_millis()) {
             return Some(Vec::new());
         }
-        let (settings, from) = (
-            self.inner.settings.snapshot(),
-            Jid::parse(host.name()).ok()?,
-        );
-        let report = settings.reports.bounded(&report);
+        state.emit(&reporter, &reported, reason, host.name());
         let messages = settings.reports.messages(&reporter, &reported, &report);
-        Some(messages.map(|it| it.with_from(from.clone())).collect())
+        let from_host = |it: Stanza| it.with_from(host.jid.to_jid());
+        Some(messages.into_iter().map(from_host).collect())
     }
 }
 
@@ -241,96 +352,6 @@ impl ReportForwardLimiter {
         self.count = self.count.saturating_add(1);
         self.count <= FORWARDED_PER_MINUTE
     }
-}
-
-/// Extracts the reported address and the report from a message.
-fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
-    if let Some(block) = message.child("block", BLOCKING).ok()? {
-        let item = block.child("item", BLOCKING)?;
-        let reported = Jid::parse(item.attribute("jid")?).ok()?;
-        return Some((reported, item.child("report", NAMESPACE)?.clone()));
-    }
-    let report = message.child("report", NAMESPACE).ok()??;
-    let reported = Jid::parse(report.child("jid", ADDRESS)?.text().trim()).ok()?;
-    Some((reported, report))
-}
-
-// === impl AbuseReportsConfig ===
-
-impl AbuseReportsConfig {
-    /// Builds the messages that forward a report, one for each configured operator address.
-    fn messages(
-        &self,
-        reporter: &BareJid,
-        reported: &Jid,
-        report: &Element,
-    ) -> impl Iterator<Item = Stanza> {
-        let to = self
-            .forward_to
-            .iter()
-            .filter_map(|text| Jid::parse(text).ok());
-        to.map(move |to| message(reporter, &to, reported, report))
-    }
-
-    /// Returns a copy of the report that is truncated to the configured limits.
-    fn bounded(&self, report: &Element) -> Element {
-        let reason = report.attribute("reason").unwrap_or_default();
-        let mut bounded = Element::new("report", NAMESPACE)
-            .with_attribute("reason", truncate(reason, MAX_REASON_BYTES).to_owned());
-        let ids = report
-            .children()
-            .filter(|child| child.is("stanza-id", ns::STANZA_ID));
-        for id in ids.take(self.max_stanza_ids) {
-            let attribute = |name| truncate(id.attribute(name).unwrap_or_default(), MAX_ID_BYTES);
-            bounded.push(
-                Element::new("stanza-id", ns::STANZA_ID)
-                    .with_attribute("by", attribute("by").to_owned())
-                    .with_attribute("id", attribute("id").to_owned()),
-            );
-        }
-        if let Some(written) = report.child("text", NAMESPACE) {
-            let text = written.text();
-            let mut text =
-                Element::new("text", NAMESPACE).with_text(truncate(&text, self.max_text_bytes));
-            if let Some(lang) = written.attribute_ns("lang", XML_NAMESPACE) {
-                let lang = truncate(lang, MAX_REASON_BYTES).to_owned();
-                text.set_attribute_ns("lang", XML_NAMESPACE, lang);
-            }
-            bounded.push(text);
-        }
-        bounded
-    }
-}
-
-/// Maximum length of a reason or a language tag.
-const MAX_REASON_BYTES: usize = 256;
-
-/// Maximum length of a `<stanza-id/>` attribute. Any JID fits.
-const MAX_ID_BYTES: usize = 3071;
-
-/// Truncates a text to at most `bytes`, at a character boundary.
-fn truncate(text: &str, bytes: usize) -> &str {
-    let end = (0..=bytes.min(text.len())).rev();
-    let whole = end.into_iter().find(|at| text.is_char_boundary(*at));
-    text.get(..whole.unwrap_or_default()).unwrap_or_default()
-}
-
-/// Builds the message for an operator: a human-readable body and the reported item.
-fn message(reporter: &BareJid, to: &Jid, reported: &Jid, report: &Element) -> Stanza {
-    let reason = report.attribute("reason").unwrap_or_default();
-    let mut words = format!("{reporter} reports {reported}: {reason}");
-    if let Some(text) = report.child("text", NAMESPACE) {
-        words.push_str("\n\n");
-        words.push_str(text.text().trim());
-    }
-    let item = Element::new("item", BLOCKING)
-        .with_attribute("jid", reported.to_string())
-        .with_child(report.clone());
-    Stanza::message(MessageType::Normal)
-        .with_from(reporter.to_jid())
-        .with_to(to.clone())
-        .with_payload(Element::new("body", ns::CLIENT).with_text(words))
-        .with_payload(Element::new("block", BLOCKING).with_child(item))
 }
 
 // === impl AbuseReportReason ===
@@ -358,9 +379,9 @@ impl Feature for AbuseReportsFeature {
                 title: "Blocking Command Reports",
                 version: "0.4.1",
                 status: SupportStatus::Complete,
-                note: "Reports go to the configured addresses and, if the reporter allows it, to the reported address's server. They never go to third parties.",
+                note: "Reports go to the configured addresses and, if the reporter allows it, to the reported address's server. They never go to third parties. The reports of version 0.2 are accepted too.",
             }],
-            host_features: &[NAMESPACE],
+            host_features: &[NAMESPACE, LEGACY_NAMESPACE],
             ..FeatureSpec::EMPTY
         }
     }

@@ -1,8 +1,10 @@
 //! Tests of reports from local users and from other servers.
 
 use rookery_extension::SenderRelationToAccount;
-use rookery_stanza::{Condition, StanzaError};
+use rookery_stanza::{Condition, StanzaError, ns};
+use rookery_storage::{AccountRecordStore as _, reports};
 
+use super::payload::truncate;
 use super::*;
 use crate::fixture::TestHost;
 
@@ -247,4 +249,89 @@ fn text_is_truncated_at_a_character_boundary() {
     assert_eq!(truncate("é", 1), "");
     assert_eq!(truncate("éa", 2), "é");
     assert_eq!(truncate("abc", 5), "abc");
+}
+
+#[test]
+fn a_report_of_version_0_is_forwarded_in_the_current_form() {
+    for (child, reason) in [("<spam/>", "spam"), ("<abuse/>", "abuse"), ("", "abuse")] {
+        let fixture = fixture(forwarding());
+        let legacy = block(&format!(">{child}<text>words</text>")).replace(":1'", ":0'");
+        let report = reported(&messages(&fixture, &legacy)[0]);
+        let expected = format!("urn:xmpp:reporting:{reason}");
+        assert_eq!(report.attribute("reason"), Some(expected.as_str()));
+        assert_eq!(report.child("text", NAMESPACE).unwrap().text(), "words");
+        assert!(counted(&fixture, reason));
+        let remote = legacy.replace("example.net", "montague.lit");
+        let remote = format!("<message from='example.net' to='montague.lit'>{remote}</message>");
+        assert_eq!(fixture.received_at_host(&remote).unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_forwarded_stanza_id_is_valid_and_names_the_reporter_only_to_the_operator() {
+    let ids = [
+        "id='1'",
+        "id='2' by=''",
+        "id='3' by='@'",
+        "id='4' by='juliet@montague.lit'",
+        "by='a@b'",
+        "id=''",
+    ];
+    let ids = ids.map(|it| format!("<stanza-id xmlns='urn:xmpp:sid:0' {it}/>"));
+    let report = format!(
+        "reason='urn:xmpp:reporting:spam'><report-origin/>{}",
+        ids.concat()
+    );
+    let sent = messages(&fixture(forwarding()), &block(&report));
+    let by = |message| {
+        let report = reported(message);
+        let by = report
+            .children()
+            .map(|it| it.attribute("by").unwrap().to_owned());
+        by.collect::<Vec<_>>()
+    };
+    let romeo = "romeo@example.net";
+    assert_eq!(by(&sent[0]), [romeo, romeo, romeo, "juliet@montague.lit"]);
+    assert_eq!(by(&sent[1]), [romeo; 4]);
+}
+
+#[tokio::test]
+async fn an_account_keeps_a_bounded_number_of_reports() {
+    let mut host = VirtualHost::new(BareJid::from_prepared("montague.lit"));
+    Arc::make_mut(&mut host.abuse).desk.report_days = 1;
+    let fixture = TestHost::with_host(host);
+    for number in 0..storing::MAX_REPORTS_PER_USER + 3 {
+        let report = block("reason='urn:xmpp:reporting:spam'>");
+        messages(&fixture, &report.replace("romeo", &format!("r{number}")));
+    }
+    let juliet = BareJid::from_prepared("juliet@montague.lit");
+    let stored = fixture.store.read_data(&juliet, reports::USER_KIND, None);
+    assert_eq!(stored.await.unwrap().len(), storing::MAX_REPORTS_PER_USER);
+    let metrics = fixture.metrics.render();
+    assert!(metrics.contains("rookery_abuse_reports_dropped_total 3\n"));
+}
+
+#[test]
+fn one_server_cannot_use_up_the_others_share_of_stored_reports() {
+    let mut recent = RecentServerReports::default();
+    let mut note = |reporter: &str, account: usize, time| {
+        recent.note(&AbuseReport {
+            reporter: reporter.to_owned(),
+            reported: format!("{account}@montague.lit"),
+            time,
+            ..AbuseReport::default()
+        })
+    };
+    let stored = (0..1000).filter(|it| note("a.example", *it, 0) == Novelty::New);
+    assert_eq!(stored.count(), 100);
+    assert_eq!(note("a.example", 0, 0), Novelty::Duplicate);
+    assert_eq!(note("b.example", 0, 0), Novelty::New);
+    assert_eq!(note("a.example", 999, 3_600_000), Novelty::New);
+}
+
+#[test]
+fn a_report_expires_after_its_days() {
+    let (report, day) = (AbuseReport::default(), 24 * 60 * 60 * 1000);
+    assert!(!report.is_expired(30, 30 * day - 1));
+    assert!(report.is_expired(30, 30 * day) && report.is_expired(0, 0));
 }
