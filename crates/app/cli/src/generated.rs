@@ -15,7 +15,11 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 18] = [
+const GROUPS: [(&str, &str); 19] = [
+    (
+        "abuse",
+        "Read reports of spam and abuse, and ban their senders",
+    ),
     (
         "auth",
         "Explain a user's login, and link accounts to a directory",
@@ -171,6 +175,15 @@ pub(crate) fn execute(
             "warning: {}",
             rookery_admin::fields::to_text(warning)
         ));
+    }
+    if let Some(code) = answer.get("confirm").and_then(Value::as_str) {
+        output::print_error(&format!(
+            "nothing was changed. To do this, add --confirm {code}"
+        ));
+    }
+    if answer.contains_key("failures") {
+        let problem = "the work listed under failures is not done; the command can be repeated";
+        return Err(CliError::Partial(problem.to_owned()));
     }
     if let Some(obstacle) = answer.get("obstacle") {
         return Err(AdminError::refused(rookery_admin::fields::to_text(obstacle)).into());

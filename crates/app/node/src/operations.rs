@@ -72,6 +72,8 @@ impl NodeContext {
         self.scopes.node.spawn("sign-up notices", notices)?;
         let erasure = operations.clone().erase_expired_signup_data();
         self.scopes.node.spawn("registration addresses", erasure)?;
+        let expiry = operations.clone().expire_reports();
+        self.scopes.node.spawn("report expiry", expiry)?;
         self.start_rechecks(stores, groups.accounts.clone(), cluster)
     }
 
@@ -86,6 +88,7 @@ impl NodeContext {
             id: cluster.map_or(1, |cluster| cluster.node.id().0),
             version: build::VERSION,
             started: self.clock.unix_millis(),
+            hosts: self.hosts.table.clone(),
             sessions: self.sessions.clone(),
             failed_logins: authenticator.failed_logins().clone(),
             homes: Arc::clone(homes),

@@ -111,6 +111,8 @@ pub struct LocalNode {
     pub version: &'static str,
     /// When the node started, in Unix milliseconds.
     pub started: u64,
+    /// The served hosts with their settings.
+    pub hosts: ReloadableSettings<rookery_extension::VirtualHosts>,
     /// The node's sessions.
     pub sessions: SessionRegistry,
     /// The node's recent failed logins.

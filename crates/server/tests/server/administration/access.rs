@@ -31,7 +31,8 @@ const ALLOWED: [(&str, &str); 6] = [
          list_blocked block unblock show_vcard set_vcard show_private_xml set_private_xml set_affiliation \
          erase_messages kick_occupant configure_room list_files delete_file revoke_invitation create_reset_link \
          list_pubsub_nodes delete_pubsub_node log_out remove_device add_group_members remove_group_members \
-         lock_down_room add_room_subscribers remove_room_subscriber find_messages limit_sender block_sender release_sender",
+         add_room_subscribers remove_room_subscriber find_messages limit_sender block_sender release_sender \
+         lock_down_room list_reports show_reports dismiss_reports ban_senders",
     ),
     (
         "",

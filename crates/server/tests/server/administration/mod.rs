@@ -1,5 +1,7 @@
 //! Day-to-day administration of running servers: through the API, the commands and the console.
 
+mod abuse_bans;
+mod abuse_reports;
 mod access;
 mod ad_hoc;
 mod addresses;

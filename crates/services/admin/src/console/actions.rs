@@ -161,6 +161,9 @@ async fn perform(cx: &ConsoleContext<'_>, operation: AnyOperation) -> AdminResul
         answers::answer(cx, operation, &request, &answer),
         answer.text("next"),
     );
+    if answer.contains_key("confirm") {
+        return Ok(cx.respond(&titled(cx, operation, html! { section { (result) } })));
+    }
     if next.is_empty() || !operation.spec.is_mutating {
         return Ok(go_back(cx, result).await);
     }
@@ -191,7 +194,7 @@ async fn go_back(cx: &ConsoleContext<'_>, result: Markup) -> ConsoleResponse {
         ..*cx
     })
     .await;
-    if view.is_err() && ["user", "room", "host"].contains(&request.path.as_str()) {
+    if view.is_err() && ["user", "room", "host", "report"].contains(&request.path.as_str()) {
         request.path.push('s');
         request.pairs.clear();
         view = pages::view(&ConsoleContext {

@@ -7,17 +7,26 @@ use serde_json::Value;
 use super::context::{ConsoleContext, Fields};
 use super::format::{self, label, with_code};
 use super::links::{self, RowAction};
-use super::url;
+use super::{forms, url};
 use crate::error::AdminError;
 use crate::fields::to_text;
 use crate::operation::{AnyOperation, JsonFields};
 
 /// The fields that are not part of an answer's data.
-const SPECIAL_FIELDS: [&str; 5] = ["answer", "next", "problems", "warnings", "missing_nodes"];
+const SPECIAL_FIELDS: [&str; 7] = [
+    "answer",
+    "next",
+    "confirm",
+    "failures",
+    "problems",
+    "warnings",
+    "missing_nodes",
+];
 /// The fields with users' text, which is shown as it is even if it looks like a time.
-const TEXT_FIELDS: [&str; 9] = [
+const TEXT_FIELDS: [&str; 10] = [
     "body",
     "client",
+    "comment",
     "description",
     "id",
     "name",
@@ -53,6 +62,10 @@ pub(super) fn answer(
     let message = message.or_else(|| (count == 0).then(|| format!("{}: done", label(spec.name))));
     html! {
         (notices(answer))
+        @if let Some(code) = answer.field("confirm").as_str() {
+            p.note { "This is a preview, and nothing is changed yet. Check the list below." }
+            (forms::confirm(cx, operation, request, code))
+        }
         @if answer.contains_key("token") || answer.contains_key("secret") { p.note { "Copy this now. It is shown only once." } }
         @if let Some(message) = message {
             @if spec.is_mutating { p.success role="status" { (message) } } @else { pre { (message) } }
@@ -72,6 +85,7 @@ pub(super) fn answer(
 pub(super) fn notices(answer: &JsonFields) -> Markup {
     html! {
         @for problem in answer.texts("problems") { p.error { (with_code(&problem)) } }
+        @for failure in answer.texts("failures") { p.error { "Not done: " (failure) } }
         @for warning in answer.texts("warnings") { p.warning { "Warning: " (warning) } }
         @if let Some(nodes) = answer.get("missing_nodes") { p.warning { "This is incomplete. These nodes did not answer: " (to_text(nodes)) } }
     }
@@ -153,12 +167,17 @@ pub(super) fn table(
             div.table { table {
                 thead { tr { @for column in &columns { th { (label(column)) } } @if !actions.is_empty() { td {} } } }
                 tbody { @for row in rows { tr {
-                    @for column in &columns { td data-label=(label(column)) { div { (cell(cx, name, column, row.field(column))) } } }
+                    @for column in &columns { td data-label=(label(column)) { div { @if operation == "list_reports" && *column == "sender" { (reports_link(cx, row.text(column))) } @else { (cell(cx, name, column, row.field(column))) } } } }
                     @if !actions.is_empty() { td.buttons { @for action in &actions { (row_button(cx, action, row)) " " } } }
                 } } }
             } }
         }
     }
+}
+
+fn reports_link(cx: &ConsoleContext<'_>, sender: &str) -> Markup {
+    let pairs = cx.pairs(&[("sender", sender), ("after", ""), ("limit", "")]);
+    html! { a href=(url("report", &pairs)) { (sender) } }
 }
 
 fn row_button(cx: &ConsoleContext<'_>, action: &RowAction, row: &Value) -> Markup {

@@ -78,6 +78,7 @@ pub(super) fn form(
                 details open[cx.request.is_post] { summary { "Options" } (editors::inputs(cx.request, options)) }
             } @else if field.name == UNLIMITED_FIELD {
                 p { "Leave a number empty for no limit." }
+            } @else if field.name == "confirm" {
             } @else if field.name != "after" {
                 (input(field, value, &operation.inline_request_schema()))
             } @else if operation.spec.is_mutating {
@@ -90,6 +91,8 @@ pub(super) fn form(
     };
     let button = if is_editor {
         "Save changes".to_owned()
+    } else if request.fields.iter().any(|it| it.name == "confirm") {
+        "Preview".to_owned()
     } else {
         title(cx, operation)
     };
@@ -117,13 +120,32 @@ pub(super) fn resume(
     request: &JsonFields,
     next: &str,
 ) -> Markup {
-    let inputs = html! {
+    submit(cx, operation, &repeated(request, "after", next), "Continue")
+}
+
+/// A button that carries out the change whose preview has this code.
+pub(super) fn confirm(
+    cx: &ConsoleContext<'_>,
+    operation: AnyOperation,
+    request: &JsonFields,
+    code: &str,
+) -> Markup {
+    submit(
+        cx,
+        operation,
+        &repeated(request, "confirm", code),
+        &title(cx, operation),
+    )
+}
+
+/// Hidden inputs that repeat a request from its start, with one more field.
+fn repeated(request: &JsonFields, field: &str, text: &str) -> Markup {
+    html! {
         @for (name, value) in request.iter().filter(|(name, _)| *name != "after") {
             input type="hidden" name=(name) value=(input_text(value));
         }
-        input type="hidden" name="after" value=(next);
-    };
-    submit(cx, operation, &inputs, "Continue")
+        input type="hidden" name=(field) value=(text);
+    }
 }
 
 fn submit(

@@ -8,13 +8,14 @@ use super::{BACK_FIELD, CSRF_FIELD, PATH, answers};
 use crate::error::AdminError;
 
 /// The path and title of each page in the navigation, and the operation that it needs.
-const NAVIGATION: [[&str; 3]; 10] = [
+const NAVIGATION: [[&str; 3]; 11] = [
     ["", "Overview", "list_hosts"],
     ["hosts", "Hosts", "node_health"],
     ["users", "Users", "search_users"],
     ["rooms", "Rooms", "list_rooms"],
     ["sessions", "Sessions", "list_sessions"],
     ["top", "Top senders", "top"],
+    ["reports", "Abuse reports", "list_reports"],
     ["federation", "Federation", "list_streams"],
     ["tokens", "Tokens", "list_tokens"],
     ["audit", "Audit log", "list_audit_entries"],

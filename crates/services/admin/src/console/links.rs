@@ -32,6 +32,8 @@ pub(super) fn target(table: &str, column: &str) -> Option<(&'static str, &'stati
             "jid" | "users",
         )
         | ("accounts", "name")
+        | ("senders", "sender")
+        | ("reports" | "messages", "reporter")
         | ("contacts", "contact") => Some(("user", "jid")),
         ("rooms", "rooms" | "room" | "jid" | "name") => Some(("room", "jid")),
         ("hosts", "hosts" | "host" | "name") => Some(("host", "host")),
@@ -41,21 +43,31 @@ pub(super) fn target(table: &str, column: &str) -> Option<(&'static str, &'stati
 
 /// The buttons of each row in a table of an operation's answer.
 pub(super) fn row_actions(operation: &str, table: &str) -> Vec<RowAction> {
-    let slow_down = (operation == "top" && table != "rooms").then_some(RowAction {
-        label: "Slow down",
-        operation: "limit_sender",
-        fields: &[("sender", "name")],
-    });
-    slow_down
-        .into_iter()
-        .chain(row_action(operation, table))
-        .collect()
+    let action = |label, operation, fields| RowAction {
+        label,
+        operation,
+        fields,
+    };
+    let mut actions = match operation {
+        "top" if table != "rooms" => {
+            vec![action("Slow down", "limit_sender", &[("sender", "name")])]
+        }
+        "list_reports" => vec![action(
+            "Dismiss",
+            "dismiss_reports",
+            &[("sender", "sender")],
+        )],
+        _ => Vec::new(),
+    };
+    actions.extend(row_action(operation, table));
+    actions
 }
 
 /// The link of each row in an operation's table.
 fn row_action(operation: &str, table: &str) -> Option<RowAction> {
     let (label, operation, fields): (_, _, &[_]) = match (operation, table) {
         ("list_sender_limits", _) => ("Release", "release_sender", &[("sender", "sender")]),
+        ("list_reports", _) => ("Ban", "ban_senders", &[("senders", "sender")]),
         ("top", "accounts") => ("Ban", "ban_user", &[("jid", "name")]),
         ("top", "hosts") => ("Suspend", "suspend_host", &[("host", "name")]),
         ("top", "addresses" | "domains") => ("Block", "block_sender", &[("sender", "name")]),

@@ -26,6 +26,25 @@ pub(super) struct BanUser {
     until: Option<Timestamp>,
 }
 
+impl BanUser {
+    pub(super) fn permanent(account: &BareJid, reason: Option<&str>) -> Self {
+        Self {
+            jid: BareAddress(account.clone()),
+            reason: reason.map(str::to_owned),
+            hours: None,
+            until: None,
+        }
+    }
+}
+
+pub(super) fn check_reason(reason: Option<&str>) -> AdminResult<()> {
+    if reason.is_some_and(|it| it.chars().count() > MAX_REASON_CHARS) {
+        let problem = format!("must have at most {MAX_REASON_CHARS} characters");
+        return Err(AdminError::invalid("reason", problem));
+    }
+    Ok(())
+}
+
 impl Operation for BanUser {
     type Answer = Done;
     const SPEC: OperationSpec = OperationSpec::write("ban_user", "done", SUPPORT)
@@ -50,16 +69,7 @@ impl Operation for BanUser {
             }
             (None, until) => until.map(|it| it.0),
         };
-        if self
-            .reason
-            .as_ref()
-            .is_some_and(|it| it.chars().count() > MAX_REASON_CHARS)
-        {
-            return Err(AdminError::invalid(
-                "reason",
-                format!("must have at most {MAX_REASON_CHARS} characters"),
-            ));
-        }
+        check_reason(self.reason.as_deref())?;
         cx.check_sessions_can_end()?;
         cx.accounts.provision(&account).await?;
         check_may_change_ban(cx, &account).await?;

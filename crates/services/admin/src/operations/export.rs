@@ -3,12 +3,12 @@
 use data_encoding::BASE64;
 use rookery_stanza::{BareJid, Stanza, StoredMessageId, ns};
 use rookery_storage::AccountRecord;
-use rookery_storage::kinds;
 use rookery_storage::message_log::{
     ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _, MessageRow,
 };
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::records::StoredElement;
+use rookery_storage::{kinds, reports};
 
 use super::export_services::{ExportedItem, ExportedNode, pubsub_page};
 use super::files::File;
@@ -201,7 +201,7 @@ impl UserExport {
 }
 
 /// The real JID of the sender of a room's archived message (XEP-0313 §5.1.2).
-fn room_author(row: &MessageRow) -> Option<String> {
+pub(super) fn room_author(row: &MessageRow) -> Option<String> {
     let message = Stanza::parse_trusted(row.payload.clone()).ok()?;
     let user = message.child("x", ns::MUC_USER).ok()??;
     Some(
@@ -247,9 +247,13 @@ pub(super) fn invalid_cursor() -> AdminError {
 
 impl From<AccountRecord> for ExportedRecord {
     fn from(record: AccountRecord) -> Self {
-        let element = StoredElement::from_record(&record.value)
-            .ok()
-            .map(|it| it.0);
+        let element = if reports::KINDS.contains(&record.kind.as_str()) {
+            Some(super::abuse::exported_report(&record))
+        } else {
+            StoredElement::from_record(&record.value)
+                .ok()
+                .map(|it| it.0)
+        };
         let protobuf = element.is_none().then(|| BASE64.encode(&record.value));
         let xml = rookery_pubsub::record_to_xml(&record).or(element);
         Self {

@@ -1,6 +1,7 @@
 //! The operations. To add one, implement [`Operation`](crate::Operation) and list the type in `ALL`.
 
 mod absence;
+mod abuse;
 mod announce;
 mod audit_entries;
 mod bans;
@@ -81,6 +82,10 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<absence::CountOfflineMessages>(),
     AnyOperation::of::<bans::BanUser>(),
     AnyOperation::of::<bans::UnbanUser>(),
+    AnyOperation::of::<abuse::ListReports>(),
+    AnyOperation::of::<abuse::ShowReports>(),
+    AnyOperation::of::<abuse::DismissReports>(),
+    AnyOperation::of::<abuse::BanSenders>(),
     AnyOperation::of::<devices::LogOut>(),
     AnyOperation::of::<devices::ListDevices>(),
     AnyOperation::of::<devices::RemoveDevice>(),

@@ -1,5 +1,6 @@
 //! The console's pages. A page's query string supplies the fields of its operations.
 
+mod abuse;
 mod hosts;
 mod jobs;
 mod operations;
@@ -29,6 +30,8 @@ pub(super) fn view<'a>(cx: &'a ConsoleContext<'a>) -> BoxFuture<'a, AdminResult<
         "user" => users::details(cx).boxed(),
         "rooms" => rooms::list(cx).boxed(),
         "room" => rooms::details(cx).boxed(),
+        "reports" => abuse::list(cx).boxed(),
+        "report" => abuse::details(cx).boxed(),
         "search" => search::page(cx).map(Ok).boxed(),
         "job" => jobs::page(cx).boxed(),
         "sessions" => sessions(cx).boxed(),

@@ -10,7 +10,8 @@ use crate::console::layout::{View, card};
 use crate::operation::AnyOperation;
 
 /// Each heading, with the parts of names that put an operation below it. The first match counts.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Abuse desk", &["reports", "ban_senders"]),
     (
         "Accounts",
         &["user", "password", "name", "invitation", "link"],
