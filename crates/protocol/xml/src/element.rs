@@ -196,6 +196,20 @@ impl Element {
         texts.fold(Cow::Borrowed(first), |all, text| all + text)
     }
 
+    /// Appends the text of the element and its descendants in document order, with `separator` in place of each tag.
+    pub fn write_all_text(&self, separator: &str, out: &mut String) {
+        for node in &self.nodes {
+            match node {
+                XmlNode::Text(text) => out.push_str(text),
+                XmlNode::Element(child) => {
+                    out.push_str(separator);
+                    child.write_all_text(separator, out);
+                    out.push_str(separator);
+                }
+            }
+        }
+    }
+
     /// Whether the element has text of its own other than white space.
     pub fn has_text(&self) -> bool {
         self.nodes

@@ -42,7 +42,7 @@ pub use node::PubsubNode;
 pub use nodes::PubsubNodeMap;
 pub use request::{ParsedPubsubOwnerRequest, ParsedPubsubRequest};
 pub use snapshot::PubsubSnapshot;
-pub use store::{INDEX, ITEMS, NODES, all_items};
+pub use store::{INDEX, ITEMS, NODES, all_items, item_ids};
 
 /// The namespace of the requests in §5 to §7.
 pub const PUBSUB: &str = "http://jabber.org/protocol/pubsub";

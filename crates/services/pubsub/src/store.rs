@@ -159,6 +159,27 @@ pub async fn all_items(
     items(records, account, node, &ids).await
 }
 
+/// The ids of a node's items that have not expired at `now`, in Unix milliseconds. `None` if there is no such node.
+///
+/// # Errors
+/// The store fails.
+pub async fn item_ids(
+    records: &QuotaLimitedRecordStore,
+    account: &BareJid,
+    node: &str,
+    now: u64,
+) -> Result<Option<Vec<Box<str>>>, StoreError> {
+    let names = [node.to_owned()];
+    let Some(record) = records.read_by_names(account, NODES, &names).await?.pop() else {
+        return Ok(None);
+    };
+    let configuration = PubsubNode::from_record(&record.value)?.configuration;
+    let cutoff = configuration.expiry_cutoff(now);
+    let entries = index(records, account, node).await?.entries.into_iter();
+    let current = entries.filter(|it| it.published >= cutoff);
+    Ok(Some(current.map(|it| it.id).collect()))
+}
+
 /// Reads items in the order of `ids`. Missing items are skipped.
 pub(crate) async fn items(
     records: &QuotaLimitedRecordStore,

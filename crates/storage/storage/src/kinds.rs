@@ -14,6 +14,7 @@ pub const ALL: &[&str] = &[
     "correspondent",
     "directed_presence",
     "first_contacts",
+    "host.block_list",
     "host.certificate",
     "host.group",
     "host.group_member",

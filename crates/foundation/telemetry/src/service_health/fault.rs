@@ -27,6 +27,8 @@ crate::label! {
         Components = "components",
         /// Backups.
         Backups = "backups",
+        /// Block lists and forbidden phrases.
+        SpamLists = "spam_lists",
     }
 }
 
@@ -77,6 +79,8 @@ faults! {
     Directory = Directories, "unavailable", "a directory is unavailable";
     Component = Components, "not_connected", "a component is not connected";
     Backup = Backups, "too_old", "the last backup is too old";
+    ListNotLoaded = SpamLists, "not_loaded", "a block list is not loaded";
+    ListStale = SpamLists, "stale", "a block list or the phrase file cannot be updated";
 }
 
 impl Fault {

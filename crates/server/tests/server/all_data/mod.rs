@@ -9,10 +9,16 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use rookery_backup::{BackupReader, RestoreScope, RestoreTarget, restore};
+use rookery_stanza::BareJid;
 use rookery_storage::backup::{AccountBackup, AccountExportStore};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
+use rookery_storage::{
+    AccountRecordStore as _, AccountRecordUpdate, AccountRecordWrite, WriteFencingToken,
+};
+use rookery_storage_embedded::EmbeddedStore;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::{Postgres, Redis, Server};
 
 #[track_caller]
@@ -62,11 +68,37 @@ async fn restored(file: &Path, store: &str) -> Server {
     server
 }
 
+/// Writes the copy of a remote block list to a stopped server's store. The fixture has no server that could publish one.
+async fn add_block_list_copy(server: &Server) {
+    let (path, config) = (
+        server.data().join("rookery.sqlite"),
+        rookery_config::RookeryConfig::default(),
+    );
+    let store = EmbeddedStore::open(&path, &config.store.embedded, &MetricRegistry::new()).unwrap();
+    let update = AccountRecordUpdate {
+        account: BareJid::from_prepared("hosts.invalid"),
+        writes: vec![AccountRecordWrite::Put {
+            kind: "host.block_list",
+            name: "lists.invalid/spam".to_owned(),
+            value: b"\x08\x01\x12\x0e\x0a\x0cspam.invalid".to_vec(),
+            terms: Vec::new(),
+        }],
+        limit: u64::MAX,
+    };
+    store
+        .update_data(update, WriteFencingToken::NONE)
+        .await
+        .unwrap();
+    store.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_every_store() {
     let (first, _alice) = fixture::start(fixture::options("")).await;
-    let backup = back_up(&first);
+    let stopped = restored(&back_up(&first), "").await;
+    add_block_list_copy(&stopped).await;
+    let backup = back_up(&stopped);
     let expected = contents(&backup).await;
     let records = expected.iter().flat_map(|account| &account.data);
     let stored: BTreeSet<&str> = records.map(|it| it.record.kind.as_str()).collect();
