@@ -25,7 +25,10 @@ const MAX_GRACE_SECONDS: u64 = 300;
 pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     let mut found = ConfigValidator::default();
     found.hosts(&config.host);
-    found.abuse("abuse", &config.abuse);
+    found.abuse("abuse", config.abuse.validate());
+    for (index, list) in config.abuse.block_list.iter().enumerate() {
+        found.abuse(&format!("abuse.block_list.{index}"), list.validate());
+    }
     found.components(config);
     found.all.extend(crate::directories::check(config));
     found.service_domains(config);
@@ -108,7 +111,7 @@ impl ConfigValidator {
                 Ok(_) => {}
                 Err(text) => self.add(at("name"), text),
             }
-            self.abuse(&at("abuse"), &host.abuse);
+            self.abuse(&at("abuse"), host.abuse.validate());
             let tls = &host.tls;
             self.certificate_and_key(&at("tls"), tls.certificate.is_some(), tls.key.is_some());
             for address in host.outages.iter().filter(|address| !is_uri(address)) {
@@ -128,8 +131,8 @@ impl ConfigValidator {
         }
     }
 
-    fn abuse(&mut self, table: &str, config: &rookery_abuse::AbuseConfig) {
-        if let Err(error) = config.validate() {
+    fn abuse(&mut self, table: &str, checked: Result<(), rookery_abuse::InvalidSetting>) {
+        if let Err(error) = checked {
             self.add(format!("{table}.{}", error.key), error.text);
         }
     }

@@ -119,7 +119,8 @@ impl ConfigDiffer {
         }
     }
 
-    /// Compares an array of tables such as `[[host]]`, matching the tables by name.
+    /// Compares an array of tables such as `[[host]]`, matching the tables by name. Tables without a name are compared
+    /// whole.
     fn tables(
         &mut self,
         section: &ConfigSection,
@@ -169,7 +170,9 @@ impl ConfigDiffer {
 }
 
 fn names(tables: &[Value]) -> Value {
-    let names = tables.iter().filter_map(|table| table.get("name"));
+    let names = tables
+        .iter()
+        .map(|table| table.get("name").unwrap_or(table));
     names.cloned().collect()
 }
 
@@ -273,6 +276,20 @@ mod tests {
         let (config, changes) = changes(&token("a"), &(token("a") + &token("b")));
         assert_eq!(changes, ["admin.token: [\"a\"] -> [\"a\", \"b\"]"]);
         assert_eq!(config.admin.token.len(), 2);
+    }
+
+    #[test]
+    fn every_change_to_a_table_without_a_name_is_taken_over() {
+        let list = |keys: &str| format!("[[abuse.block_list]]\n{keys}\n");
+        let running = list("file = 'a'");
+        for file in [
+            String::new(),
+            list("file = 'a'\nexcept = ['b']"),
+            list("node = 'a/b'") + &running,
+        ] {
+            let (config, changes) = changes(&running, &file);
+            assert_eq!((config, changes.len()), (read(&file), 1), "{file}");
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The list of all sections and keys, derived from the schema of [`RookeryConfig`].
 
+use rookery_abuse::BlockListConfig;
 use rookery_admin::access::AdminTokenConfig;
 use rookery_directory::DirectoryConfig;
 use rookery_sip::SipDomainConfig;
@@ -97,6 +98,9 @@ impl ConfigKeys {
         }
         if let Some(domain) = defaults.pointer_mut("/sip/domain") {
             *domain = serde_json::to_value(SipDomainConfig::default()).unwrap_or_default();
+        }
+        if let Some(list) = defaults.pointer_mut("/abuse/block_list") {
+            *list = serde_json::to_value(BlockListConfig::default()).unwrap_or_default();
         }
         let mut walk = ConfigSchemaWalker {
             definitions: schema.get("$defs"),

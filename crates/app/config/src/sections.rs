@@ -141,7 +141,7 @@ pub struct HostSection {
     /// The contact addresses of this host's operators.
     pub contact: HostContactConfig,
     /// This host's own defences against spam.
-    pub abuse: rookery_abuse::AbuseConfig,
+    pub abuse: rookery_abuse::HostAbuseConfig,
 }
 
 /// `[host.contact]`: contact addresses of the host's operators, as URIs such as

@@ -55,6 +55,28 @@ fn nothing_written_is_the_default() {
 }
 
 #[test]
+fn a_block_list_needs_one_source_and_only_the_server_names_files() {
+    let list = "[[abuse.block_list]]\n";
+    let host = "[[host]]\nname = 'a.example'\n";
+    for (table, keys, key) in [
+        (list, "", "file"),
+        (list, "file = 'a'\nnode = 'a/b'", "file"),
+        (list, "node = 'a.example'", "node"),
+        (list, "file = 'a'\nscope = []", "scope"),
+        (list, "file = 'a'\nscope = ['all']", "scope"),
+        (list, "file = 'a'\nexcept = ['a@b/c']", "except"),
+        (host, "abuse.phrase_file = 'a'", "phrase_file"),
+        (host, "abuse.block_list = [{ file = 'a' }]", "block_list"),
+    ] {
+        let found = problems(&format!("{table}{keys}"));
+        assert!(
+            found.len() == 1 && found[0].contains(key),
+            "{keys}: {found:?}"
+        );
+    }
+}
+
+#[test]
 fn the_example_is_the_default() {
     assert_eq!(
         read(&example::text(), &[]).unwrap(),

@@ -1,12 +1,14 @@
 //! `[abuse]` and `[host.abuse]`, and the policy that results for a host.
 
+use std::path::PathBuf;
+
 use rookery_stanza::{BareJid, Jid};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ContactRules, ContactsConfig, DeskConfig, DeskRules, RoomRules, RoomsConfig, SignupConfig,
-    SignupRules,
+    BlockListConfig, ContactRules, ContactsConfig, DeskConfig, DeskRules, RoomRules, RoomsConfig,
+    SignupConfig, SignupRules,
 };
 
 /// Defences against spam. A key that `[host.abuse]` leaves out comes from `[abuse]`, and else from the preset.
@@ -15,6 +17,29 @@ use crate::{
 #[schemars(extend("x-reload" = true))]
 pub struct AbuseConfig {
     /// `public` turns on the defences that a service with open registration needs. By default all are off.
+    pub preset: Option<Preset>,
+    /// Bare JIDs and domains, such as those of bots, that have no limits and are strangers to nobody.
+    pub exempt: Option<Vec<String>>,
+    /// A file of phrases and URLs that strangers and rooms' guests may not send, one per line. Reloaded when it changes.
+    pub phrase_file: Option<PathBuf>,
+    /// Block lists, which all hosts share.
+    pub block_list: Vec<BlockListConfig>,
+    /// First contacts, and stanzas from strangers.
+    pub contacts: ContactsConfig,
+    /// Limits in rooms.
+    pub rooms: RoomsConfig,
+    /// Rules for new accounts.
+    pub signup: SignupConfig,
+    /// Stored reports.
+    pub desk: DeskConfig,
+}
+
+/// A host's own defences against spam. A key that is left out comes from `[abuse]`, and else from the preset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
+pub struct HostAbuseConfig {
+    /// `public` turns on the defences that a service with open registration needs, and `none` turns them off.
     pub preset: Option<Preset>,
     /// Bare JIDs and domains, such as those of bots, that have no limits and are strangers to nobody.
     pub exempt: Option<Vec<String>>,
@@ -66,7 +91,7 @@ pub struct InvalidSetting {
 
 impl AbuseConfig {
     /// The policy of a host with these settings of its own.
-    pub fn policy(&self, host: &Self) -> AbusePolicy {
+    pub fn policy(&self, host: &HostAbuseConfig) -> AbusePolicy {
         let preset = host.preset.or(self.preset).unwrap_or_default();
         let exempt = host.exempt.iter().chain(&self.exempt).next();
         let exempt = exempt.into_iter().flatten();
@@ -80,6 +105,24 @@ impl AbuseConfig {
         }
     }
 
+    /// Checks the keys that a host can override. Each block list has [its own check](BlockListConfig::validate).
+    ///
+    /// # Errors
+    /// Returns the first invalid setting.
+    pub fn validate(&self) -> Result<(), InvalidSetting> {
+        let shared = HostAbuseConfig {
+            preset: self.preset,
+            exempt: self.exempt.clone(),
+            contacts: self.contacts.clone(),
+            rooms: self.rooms.clone(),
+            signup: self.signup.clone(),
+            desk: self.desk.clone(),
+        };
+        shared.validate()
+    }
+}
+
+impl HostAbuseConfig {
     /// Checks what the types of the keys cannot express.
     ///
     /// # Errors
@@ -102,8 +145,7 @@ impl AbusePolicy {
 
 impl Default for AbusePolicy {
     fn default() -> Self {
-        let unset = AbuseConfig::default();
-        unset.policy(&unset)
+        AbuseConfig::default().policy(&HostAbuseConfig::default())
     }
 }
 
@@ -149,7 +191,7 @@ mod tests {
             preset: Some(Preset::Public),
             ..AbuseConfig::default()
         };
-        let mut host = AbuseConfig::default();
+        let mut host = HostAbuseConfig::default();
         assert_eq!(server.policy(&host).contacts.strangers, Strangers::Refuse);
         server.contacts.first_contacts = Some(7);
         assert_eq!(server.policy(&host).contacts.first_contacts, 7);
@@ -165,7 +207,7 @@ mod tests {
             exempt: Some(vec!["Bot@a.example".to_owned(), "b.example".to_owned()]),
             ..AbuseConfig::default()
         };
-        let policy = server.policy(&AbuseConfig::default());
+        let policy = server.policy(&HostAbuseConfig::default());
         let exempts = |jid| policy.exempts(&Jid::parse(jid).unwrap());
         assert!(exempts("bot@a.example/1") && exempts("x@b.example"));
         assert!(!exempts("x@a.example") && !exempts("x@c.b.example"));

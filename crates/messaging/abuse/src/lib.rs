@@ -1,6 +1,7 @@
 //! The settings of the defences against spam, and the port to block lists and forbidden phrases.
 //!
-//! `[abuse]` and `[host.abuse]` have the same tables, and every key in them is optional. [`AbuseConfig::policy`] takes
+//! `[abuse]` and `[host.abuse]` have the same optional keys, except that only `[abuse]` names lists.
+//! [`AbuseConfig::policy`] takes
 //! each value from the host, else from `[abuse]`, else from the [`Preset`]. Features, rooms and the administration read
 //! the resulting [`AbusePolicy`], and ask [`SpamLists`] about addresses and text.
 
@@ -46,9 +47,9 @@ mod lists;
 mod rooms;
 mod signup;
 
-pub use config::{AbuseConfig, AbusePolicy, InvalidSetting, Preset};
+pub use config::{AbuseConfig, AbusePolicy, HostAbuseConfig, InvalidSetting, Preset};
 pub use contacts::{ContactRules, ContactsConfig, Strangers};
 pub use desk::{DeskConfig, DeskRules, OccupantResolver, ReportedOccupant};
-pub use lists::{ListScope, SpamListSource, SpamLists};
+pub use lists::{BlockListConfig, ListScope, SpamListSource, SpamLists};
 pub use rooms::{RoomRules, RoomsConfig};
 pub use signup::{BrokenSignupRule, SignupConfig, SignupRules};
