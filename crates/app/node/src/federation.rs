@@ -40,6 +40,8 @@ pub(crate) fn open(
         },
         inlet: Arc::new(router.clone()),
         nodes: cluster.map(JoinedCluster::nodes),
+        lists: Arc::clone(&context.spam_lists),
+        hooks: context.webhooks.hooks(),
         clock: context.clock.clone(),
         scope: context.scopes.federation.clone(),
     };

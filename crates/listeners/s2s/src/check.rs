@@ -1,9 +1,8 @@
 //! `rookery s2s check`: tests the stream to another server, and the return path to this one.
 
-use rookery_lifecycle::ReloadableSettings;
+use rookery_abuse::SpamLists;
 
 use crate::FederationIdentity;
-use crate::block_list::BlockList;
 use crate::config::FederationConfig;
 use crate::connect::{self, OutboundNegotiationStep, ProgressCallback, S2sConnectError};
 use crate::context::S2sConnector;
@@ -29,12 +28,8 @@ pub async fn check(
     [local, remote]: [&str; 2],
     tell: impl Fn(String) + Sync,
 ) -> Result<(), String> {
-    let connector = S2sConnector::new(
-        config,
-        identity,
-        ReloadableSettings::new(BlockList::default()),
-    )
-    .map_err(|error| error.to_string())?;
+    let connector = S2sConnector::new(config, identity, SpamLists::default())
+        .map_err(|error| error.to_string())?;
     let prepared = |domain| header::normalise_domain(domain).map_err(|error| error.to_string());
     let (local, remote) = (prepared(local)?, prepared(remote)?);
     if !connector.policy.is_local(&local) {

@@ -3,8 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{ClusterPeerRouting, FederationBlockUpdate, PeerMessage, ServiceStanzaSink};
+use rookery_delivery::{
+    ClusterPeerRouting, FederationBlockUpdate, Hooks, PeerMessage, RoutedPayload, RoutedStanzas,
+    ServiceStanzaSink,
+};
 use rookery_lifecycle::{Clock, DrainSignal, ReloadableSettings, TaskScope};
+use rookery_spam_lists::ListRegistry;
+use rookery_stanza::Stanza;
 use rookery_tls::S2sTls;
 
 use crate::admission::InboundConnectionLimiter;
@@ -15,6 +20,7 @@ use crate::metrics::S2sMetrics;
 use crate::policy::FederationPolicy;
 use crate::received::ResumableS2sStreams;
 use crate::resolver::S2sResolver;
+use crate::webhook_checks::CheckQueues;
 
 /// Everything needed to connect to a remote server.
 pub(crate) struct S2sConnector {
@@ -31,6 +37,9 @@ pub(crate) struct S2sContext {
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn ClusterPeerRouting>>,
+    pub(crate) lists: Arc<ListRegistry>,
+    pub(crate) hooks: Hooks,
+    pub(crate) checks: CheckQueues,
     pub(crate) clock: Clock,
     pub(crate) scope: TaskScope,
     pub(crate) drain: DrainSignal,
@@ -47,6 +56,20 @@ pub(crate) struct S2sContext {
 // === impl S2sContext ===
 
 impl S2sContext {
+    /// Routes a stanza of this server's own, such as an error reply, like any other.
+    pub(crate) fn send(&self, stanza: Option<Stanza>) {
+        let Some(stanza) = stanza else { return };
+        let routed = RoutedStanzas {
+            content: RoutedPayload::One(stanza, None),
+            permit: None,
+        };
+        if let Some(passing) = self.inlet.submit_with_backpressure(vec![routed])
+            && self.scope.spawn("s2s-answer", passing).is_err()
+        {
+            tracing::debug!("stanza to a remote server not sent: the node is stopping");
+        }
+    }
+
     /// Tells the other cluster nodes that a remote sender is temporarily blocked, or that a block list has changed.
     pub(crate) fn notify_peers(&self, notice: &FederationBlockUpdate) {
         let Some(nodes) = &self.nodes else { return };

@@ -5,14 +5,13 @@ use rookery_delivery::SenderRates;
 use rookery_stanza::{Condition, StanzaError};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{
-    InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit, SenderKind, StanzaAndByteCount,
-};
+use rookery_delivery::{InFlightCounter, SenderCredit, SenderKind, StanzaAndByteCount};
 use rookery_lifecycle::{RefillRate, TokenBucket};
 use rookery_session::pacing::{self, JoinPacer, is_join};
 use rookery_stanza::{InvalidStanza, Stanza, ns};
@@ -26,6 +25,7 @@ use crate::metrics::S2sDirection;
 use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
+use crate::webhook_checks::{self, Arrival, StreamLimits};
 
 /// How many bytes a bidirectional stream may still read and buffer after it has reached its limit
 /// of in-flight stanzas.
@@ -39,7 +39,7 @@ const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 const DISPATCH_BATCH_SIZE: usize = 64;
 
 /// Maximum room joins of one stream in flight. The answers to more could overflow the queue that all of the peer's users share.
-const MAX_JOINS: usize = 16;
+pub(crate) const MAX_JOINS: usize = 16;
 
 /// A peer counts as active for this long after its last stanza. If a bidirectional stream that we opened breaks while
 /// the peer is active, we resume it, because the peer may have more stanzas for us.
@@ -48,7 +48,9 @@ const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
 /// The receiving half of a stream.
 pub(crate) struct StreamReceiveHalf {
     context: Arc<S2sContext>,
-    credit: Arc<SenderCredit>,
+    limits: Arc<StreamLimits>,
+    /// The IP address of the peer.
+    pub(crate) peer: Option<IpAddr>,
     /// Whether stream management (XEP-0198) is enabled.
     pub(crate) has_stream_management: bool,
     /// The id by which the peer can resume this stream.
@@ -59,8 +61,7 @@ pub(crate) struct StreamReceiveHalf {
     /// Stanzas that were read from the socket but not yet passed on for routing.
     buffered: VecDeque<InboundStanza>,
     buffered_bytes: usize,
-    joins: JoinPacer,
-    /// When to look again at the first buffered stanza, if it is a join or its sender's limit makes it wait.
+    /// When to look again at the first buffered stanza, if it waits for joins, checks or its sender's limit.
     join_retry_at: Option<Instant>,
     /// Limits the stanzas read per second.
     stanzas: Option<TokenBucket>,
@@ -78,7 +79,7 @@ pub(crate) type InboundStanza = Result<Stanza, Box<InvalidStanza>>;
 // === impl StreamReceiveHalf ===
 
 impl StreamReceiveHalf {
-    pub(crate) fn new(context: &Arc<S2sContext>) -> Self {
+    pub(crate) fn new(context: &Arc<S2sContext>, peer: Option<IpAddr>) -> Self {
         let limits = context.settings.get();
         let in_flight = StanzaAndByteCount {
             stanzas: limits.in_flight_stanzas,
@@ -89,14 +90,18 @@ impl StreamReceiveHalf {
         let admission = &context.metrics.admission;
         Self {
             context: Arc::clone(context),
-            credit: admission.credit(SenderKind::Server, ("", stream_number), in_flight),
+            limits: Arc::new(StreamLimits {
+                credit: admission.credit(SenderKind::Server, ("", stream_number), in_flight),
+                unchecked: SenderCredit::new(in_flight),
+                joins: Mutex::new(JoinPacer::new(context.clock.now())),
+            }),
+            peer,
             has_stream_management: false,
             resumable: None,
             received: Arc::default(),
             stream_number,
             buffered: VecDeque::new(),
             buffered_bytes: 0,
-            joins: JoinPacer::new(context.clock.now()),
             join_retry_at: None,
             stanzas: None,
             bytes: None,
@@ -128,7 +133,7 @@ impl StreamReceiveHalf {
     /// Waits until buffered stanzas may be routed, which is when the stream is below its limit of
     /// in-flight stanzas. Never completes if the buffer is empty.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
-        let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.credit));
+        let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.limits.credit));
         let retry_at = self.join_retry_at;
         async move {
             if let Some(at) = retry_at {
@@ -169,15 +174,15 @@ impl StreamReceiveHalf {
     pub(crate) fn dispatch(&mut self) -> bool {
         let was_waiting = self.join_retry_at.take().is_some();
         while !self.buffered.is_empty()
-            && self.credit.is_within_limit()
-            && self.credit.is_admitted()
+            && self.limits.credit.is_within_limit()
+            && self.limits.credit.is_admitted()
         {
             let now = self.context.clock.now();
-            let free = MAX_JOINS.saturating_sub(self.joins.in_flight(now));
+            let free = MAX_JOINS.saturating_sub(self.limits.joins.lock().in_flight(now));
             let batch = self.buffered.iter().take(DISPATCH_BATCH_SIZE).enumerate();
             let mut joins = batch.filter(|(_, it)| it.as_ref().is_ok_and(is_join));
             let count = joins.nth(free).map_or(DISPATCH_BATCH_SIZE, |(at, _)| at);
-            if count == 0 {
+            if count == 0 || !self.context.checks.has_room(&self.limits) {
                 self.join_retry_at = Some(now + pacing::POLL_INTERVAL);
                 if !was_waiting {
                     self.context.metrics.paused.increment();
@@ -222,7 +227,7 @@ impl StreamReceiveHalf {
                         &fault.error,
                         &self.context.clock,
                     );
-                    self.send_error_reply(fault.reply());
+                    self.context.send(fault.reply());
                 }
             }
         }
@@ -259,6 +264,7 @@ impl StreamReceiveHalf {
             (self.context.duplicates).filter_batch(stanzas, &tracker, arrival);
         settling.push(tracker.downgrade());
         received.record_batch(all, settling);
+        let unchecked = received.unchecked.clone();
         drop(received);
         (brought.len()..new).for_each(|_| self.context.metrics.duplicates.increment());
         if self.context.nodes.is_none() {
@@ -268,6 +274,12 @@ impl StreamReceiveHalf {
                 *id = None;
             }
         }
+        let arrival = Arrival {
+            limits: &self.limits,
+            peer: self.peer,
+            counters: [&tracker, &unchecked],
+        };
+        let held_senders = webhook_checks::hold(&self.context, &mut brought, &arrival);
         let load = StanzaAndByteCount {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
@@ -275,14 +287,20 @@ impl StreamReceiveHalf {
         // Use the current time as the stanzas' arrival time. Accounts and rooms refuse stanzas that
         // are too old, and the time spent in this buffer should not count.
         let now = self.context.clock.now();
-        let mut permit = self.credit.take(load, now.into_std()).counted_on(&tracker);
+        let mut permit = self
+            .limits
+            .credit
+            .take(load, now.into_std())
+            .counted_on(&tracker);
         let joins = brought.iter().filter(|(stanza, _)| is_join(stanza));
         // A closing stream submits its whole buffer.
         for _ in joins.take(MAX_JOINS) {
-            permit = self.joins.count(permit, now);
+            permit = self.limits.joins.lock().count(permit, now);
         }
         drop(tracker);
         self.context.inlet.submit(brought, permit);
+        // Only now, so that no checked stanza overtakes an earlier one of this batch.
+        webhook_checks::start(&self.context, held_senders);
         true
     }
 
@@ -303,26 +321,12 @@ impl StreamReceiveHalf {
                 let error = StanzaError::new(Condition::PolicyViolation)
                     .with_text("the sender's server is blocked");
                 traces.record_refusal(stanza, &error, clock);
-                self.send_error_reply(stanza.error_reply(&error));
+                self.context.send(stanza.error_reply(&error));
             } else if let Some(pause) = rates.spend(1, clock.now().into_std()) {
                 self.paused_until = self.paused_until.max(Some(clock.now() + pause));
             }
             !rates.is_blocked()
         });
-    }
-
-    /// Sends an error reply to the remote server through its outbound queue, like any other stanza.
-    fn send_error_reply(&self, reply: Option<Stanza>) {
-        let Some(reply) = reply else { return };
-        let routed = RoutedStanzas {
-            content: RoutedPayload::One(reply, None),
-            permit: None,
-        };
-        if let Some(passing) = self.context.inlet.submit_with_backpressure(vec![routed])
-            && self.context.scope.spawn("s2s-answer", passing).is_err()
-        {
-            tracing::debug!("error reply to an s2s stanza not sent: the node is stopping");
-        }
     }
 
     /// Records an ack request from the peer (XEP-0198 §4).

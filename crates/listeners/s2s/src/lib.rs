@@ -7,7 +7,8 @@
 //!   sending.
 //! * `servers`, `queues`, `link`, `route_task`, `bidi`: the outbound queues, and the choice of a stream for each.
 //! * `large_stanzas`: the peer's size limit. `envelope`: the addresses of a rejected stanza.
-//! * `policy`, `block_list`, `pubsub_block_lists`, `suspension`: which senders are refused.
+//! * `policy`, `suspension`, `refusal`: which senders are refused, and how. `pubsub_block_lists`: the stanzas of the
+//!   block lists on other servers. `webhook_checks`: the stanzas that wait for the provider's check.
 //! * `failure_log`: why streams fail. `check`: `rookery s2s check`.
 //!
 //! This crate knows neither accounts nor rooms: it is one [`Service`](rookery_delivery::DomainService) for all remote
@@ -15,7 +16,6 @@
 
 mod admission;
 mod bidi;
-mod block_list;
 mod check;
 mod config;
 mod connect;
@@ -40,6 +40,7 @@ mod pubsub_block_lists;
 mod queues;
 mod read_buffer;
 mod received;
+mod refusal;
 mod resolver;
 mod route_task;
 mod servers;
@@ -49,20 +50,21 @@ mod suspension;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod webhook_checks;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ClusterPeerRouting, ServiceStanzaSink};
+use rookery_abuse::SpamLists;
+use rookery_delivery::{ClusterPeerRouting, Hooks, ServiceStanzaSink};
 use rookery_lifecycle::{
     Clock, DomainSet, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError,
-    watch_files,
 };
-use rookery_telemetry::{MetricRegistry, ReloadMetrics, ReloadedFileKind};
+use rookery_spam_lists::ListRegistry;
+use rookery_telemetry::MetricRegistry;
 use rookery_tls::S2sTls;
 
-pub use block_list::BlockListError;
 pub use check::check;
 pub use config::{FederationConfig, FederationConfigError};
 pub use overview::S2sStreamSummary;
@@ -70,13 +72,13 @@ pub use servers::FederationService;
 
 use admission::InboundConnectionLimiter;
 use bidi::BidiStreams;
-use block_list::{BlockList, BlockListFiles};
 use context::{S2sConnector, S2sContext};
 use duplicates::DuplicateMessageFilter;
 use metrics::S2sMetrics;
 use policy::FederationPolicy;
 use received::ResumableS2sStreams;
 use resolver::S2sResolver;
+use webhook_checks::CheckQueues;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
@@ -105,6 +107,10 @@ pub struct FederationDependencies {
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
+    /// The block lists.
+    pub lists: Arc<ListRegistry>,
+    /// Checks incoming stanzas.
+    pub hooks: Hooks,
     /// The time source for timeouts and rate limits.
     pub clock: Clock,
     /// The task scope in which the connection tasks run.
@@ -117,9 +123,6 @@ pub enum FederationStartError {
     /// A federation task could not be spawned, because the node is stopping.
     #[error(transparent)]
     Ended(#[from] TaskSpawnError),
-    /// A block list file is unusable.
-    #[error(transparent)]
-    BlockList(#[from] BlockListError),
     /// No name servers are known, or the DNSSEC trust anchors cannot be read.
     #[error("{0}")]
     Dns(String),
@@ -142,7 +145,7 @@ impl S2sConnector {
     fn new(
         config: &FederationConfig,
         identity: FederationIdentity,
-        blocked: ReloadableSettings<BlockList>,
+        lists: SpamLists,
     ) -> Result<Self, FederationStartError> {
         let resolver = S2sResolver::new(config)
             .map_err(|error| FederationStartError::Dns(error.to_string()))?;
@@ -152,7 +155,7 @@ impl S2sConnector {
             identity.domains,
             &identity.secret,
         )
-        .with_block_list(blocked);
+        .with_block_lists(lists);
         Ok(Self {
             stream: ReloadableSettings::new(server_limits(identity.stream)),
             policy: Arc::new(policy),
@@ -166,20 +169,15 @@ impl S2sConnector {
 
 impl FederationService {
     /// Creates the federation service. It delivers nothing until it is [opened](Self::open).
-    pub fn prepare(config: &FederationConfig, registry: &MetricRegistry, clock: &Clock) -> Self {
-        let files = ReloadMetrics::of(registry);
-        files.record_success(ReloadedFileKind::BlockLists, clock.unix_seconds());
-        let lists = BlockListFiles::new(&config.block_lists, files, clock.clone());
-        Self::new(config, S2sMetrics::register(registry), lists)
+    pub fn prepare(config: &FederationConfig, registry: &MetricRegistry) -> Self {
+        Self::new(config, S2sMetrics::register(registry))
     }
 
-    /// Reads the block list and DNSSEC files named in `[federation]`, as [`open`](Self::open) does.
+    /// Reads the DNSSEC file named in `[federation]`, as [`open`](Self::open) does.
     ///
     /// # Errors
     /// The first unusable file.
     pub fn check_files(config: &FederationConfig) -> Result<(), FederationStartError> {
-        let servers = Self::prepare(config, &MetricRegistry::new(), &Clock::system());
-        servers.shared().block_lists.reload()?;
         let keys = resolver::trusted_keys(config);
         keys.map(drop)
             .map_err(|error| FederationStartError::Dns(error.to_string()))
@@ -209,7 +207,7 @@ impl FederationService {
     /// rooms would find their remote occupants unreachable and remove them.
     ///
     /// # Errors
-    /// If a block list cannot be read or the DNS resolver cannot be created.
+    /// If the DNS resolver cannot be created.
     pub fn open(
         &self,
         config: &FederationConfig,
@@ -218,12 +216,13 @@ impl FederationService {
         let (metrics, settings) = (&self.shared().metrics, &self.shared().settings);
         let admission =
             InboundConnectionLimiter::new(settings.clone(), running.clock.clone(), metrics.clone());
+        let lists = SpamLists::default();
+        lists.set(running.lists.clone());
         let context = Arc::new(S2sContext {
-            connector: S2sConnector::new(
-                config,
-                running.identity,
-                self.shared().block_lists.current_list(),
-            )?,
+            connector: S2sConnector::new(config, running.identity, lists)?,
+            lists: running.lists,
+            hooks: running.hooks,
+            checks: CheckQueues::default(),
             inlet: running.inlet,
             nodes: running.nodes,
             clock: running.clock,
@@ -236,7 +235,6 @@ impl FederationService {
             duplicates: DuplicateMessageFilter::default(),
             bidi_streams: BidiStreams::default(),
         });
-        self.follow_block_lists(&context)?;
         // `open` is called only once, so the context is not set yet and this cannot fail.
         drop(self.shared().context.set(context));
         Ok(())
@@ -263,25 +261,5 @@ impl FederationService {
             }
         }
         Ok(local)
-    }
-
-    /// Loads the block list files, and reloads them when they change.
-    fn follow_block_lists(&self, context: &S2sContext) -> Result<(), FederationStartError> {
-        let lists = Arc::clone(&self.shared().block_lists);
-        lists.reload()?;
-        if lists.is_empty() {
-            return Ok(());
-        }
-        let reload = move || {
-            if let Err(error) = lists.reload() {
-                tracing::error!(%error, "block lists not reloaded; the previous lists stay in use");
-            }
-        };
-        Ok(watch_files(
-            "block_lists_watch",
-            &context.scope,
-            context.drain.clone(),
-            reload,
-        )?)
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct S2sMetrics {
     pub(crate) queued: Gauge,
     pub(crate) paused: Counter,
     pub(crate) duplicates: Counter,
-    pub(crate) block_list_entries: Gauge,
+    pub(crate) check_queue: Gauge,
     pub(crate) suspended: Counter,
     pub(crate) rejected: Counter,
 }
@@ -128,10 +128,9 @@ dns: FaultMonitor::of(registry, Fault::Dns),
                 "Stanzas from remote servers rejected because they exceed an XML limit, or have an \
                  invalid XML name or address. The stream stays open.",
             ),
-            block_list_entries: registry.gauge(
-                "s2s_block_list_entries",
-                "Blocked JIDs and domains on the lists that this server subscribes to \
-                 (`federation.block_list_nodes`).",
+            check_queue: registry.gauge(
+                "s2s_check_queue_stanzas",
+                "Stanzas from remote servers that wait for a webhook check, or behind one.",
             ),
             paused: registry.counter(
                 "s2s_pauses_total",

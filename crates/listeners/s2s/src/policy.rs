@@ -2,14 +2,13 @@
 
 use std::collections::HashSet;
 
+use rookery_abuse::{ListScope, SpamLists};
 use rookery_lifecycle::{DomainSet, ReloadableSettings};
 use rookery_stanza::Jid;
 
-use crate::block_list::BlockList;
 use crate::config::FederationConfig;
 use crate::dialback::DialbackKeyGenerator;
 use crate::header;
-use crate::pubsub_block_lists::PubsubBlockLists;
 use crate::suspension::AccountEnumerationLimiter;
 
 /// The policy shared by all s2s streams.
@@ -21,8 +20,7 @@ pub(crate) struct FederationPolicy {
     local: DomainSet,
     pub(crate) keys: DialbackKeyGenerator,
     rules: ReloadableSettings<ReloadableFederationRules>,
-    blocked: ReloadableSettings<BlockList>,
-    pub(crate) pubsub_lists: PubsubBlockLists,
+    lists: SpamLists,
     pub(crate) suspended: AccountEnumerationLimiter,
 }
 
@@ -53,15 +51,14 @@ impl FederationPolicy {
             local,
             keys: DialbackKeyGenerator::new(secret),
             rules: ReloadableSettings::new(ReloadableFederationRules::of(config)),
-            blocked: ReloadableSettings::new(BlockList::default()),
-            pubsub_lists: PubsubBlockLists::default(),
+            lists: SpamLists::default(),
             suspended: AccountEnumerationLimiter::default(),
         }
     }
 
-    /// Blocks the senders on this list.
-    pub(crate) fn with_block_list(self, blocked: ReloadableSettings<BlockList>) -> Self {
-        Self { blocked, ..self }
+    /// Blocks the senders on these lists.
+    pub(crate) fn with_block_lists(self, lists: SpamLists) -> Self {
+        Self { lists, ..self }
     }
 
     /// Applies reloaded settings, also to existing streams.
@@ -101,9 +98,9 @@ impl FederationPolicy {
         self.is_on_block_list(sender) || self.suspended.is_user_suspended(sender)
     }
 
-    /// Whether a block list names the sender.
+    /// Whether a block list with the scope `everything` names the sender.
     pub(crate) fn is_on_block_list(&self, sender: &Jid) -> bool {
-        self.blocked.get().contains_jid(sender) || self.pubsub_lists.contains_jid(sender)
+        self.lists.blocks(sender, ListScope::Everything)
     }
 }
 

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::WeakInFlightCounter;
+use rookery_delivery::{InFlightCounter, WeakInFlightCounter};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
+
+use crate::webhook_checks::CHECK_TIMEOUT;
 
 /// How long a stream stays resumable after its connection has ended.
 pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(300);
@@ -27,6 +29,8 @@ const MAX_RESUMABLE_STREAMS: usize = 100_000;
 pub(crate) struct ReceivedStanzaCounts {
     /// Identifies this stream to the duplicate filter. A message that arrives again on another stream is a duplicate.
     pub(crate) stream_number: u64,
+    /// Counts the received stanzas that wait for a webhook check.
+    pub(crate) unchecked: InFlightCounter,
     /// Number of received stanzas that were passed on for routing.
     count: u32,
     /// Number of received stanzas that can be acknowledged: they and all earlier ones are
@@ -165,8 +169,17 @@ impl ReceivedStanzaCounts {
     }
 }
 
+/// Waits until no received stanza waits for a webhook check. A resumption reports all received stanzas as handled.
+pub(crate) async fn checked(received: &Mutex<ReceivedStanzaCounts>) {
+    let deadline = Instant::now() + CHECK_TIMEOUT;
+    while !received.lock().unchecked.is_drained() && Instant::now() < deadline {
+        tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
+    }
+}
+
 /// Waits briefly until all received stanzas are delivered, stored or bounced. Any others stay unacknowledged.
 pub(crate) async fn settled(received: &Mutex<ReceivedStanzaCounts>) {
+    checked(received).await;
     let settled = async {
         while !received.lock().is_settled() {
             tokio::time::sleep(SETTLE_POLL_INTERVAL).await;

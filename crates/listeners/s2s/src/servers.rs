@@ -15,15 +15,14 @@ use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use tokio::time::{Instant, sleep};
 
-use crate::block_list::BlockListFiles;
 use crate::config::FederationConfig;
 use crate::context::S2sContext;
 use crate::link::RemoteServerQueue;
 use crate::metrics::S2sMetrics;
 use crate::pair::{DomainPair, OutboundQueueKey};
-use crate::pubsub_block_lists;
 use crate::queues::OutboundQueues;
 use crate::suspension;
+use crate::webhook_checks::CHECK_TIMEOUT;
 
 /// How often shutdown checks whether the queues have drained.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -38,7 +37,6 @@ pub(crate) struct FederationSharedState {
     pub(crate) context: OnceLock<Arc<S2sContext>>,
     pub(crate) metrics: S2sMetrics,
     pub(crate) settings: ReloadableSettings<FederationConfig>,
-    pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<OutboundQueues>,
     /// Closes the listeners, and the streams that receive stanzas. It fires after the node has drained its clients.
     drain: DrainTrigger,
@@ -48,18 +46,13 @@ pub(crate) struct FederationSharedState {
 // === impl FederationService ===
 
 impl FederationService {
-    pub(crate) fn new(
-        config: &FederationConfig,
-        metrics: S2sMetrics,
-        block_lists: BlockListFiles,
-    ) -> Self {
+    pub(crate) fn new(config: &FederationConfig, metrics: S2sMetrics) -> Self {
         let (drain, signal) = DrainTrigger::new();
         Self {
             shared: Arc::new(FederationSharedState {
                 context: OnceLock::new(),
                 metrics,
                 settings: ReloadableSettings::new(config.clone()),
-                block_lists: Arc::new(block_lists),
                 queues: Mutex::default(),
                 drain,
                 signal,
@@ -72,7 +65,7 @@ impl FederationService {
     }
 
     /// Sends the queued stanzas, such as clients' last presence, and closes the streams that receive stanzas, within
-    /// `time_limit`. Stanzas can still be sent until [`Self::stop_sending`].
+    /// `time_limit`. Then waits for the webhook checks of received stanzas. Stanzas can still be sent until [`Self::stop_sending`].
     pub async fn stop_receiving(&self, time_limit: Duration) {
         let Some(context) = self.shared.context.get() else {
             return;
@@ -93,6 +86,10 @@ impl FederationService {
             !has_visitors() && !self.is_any_queue(|link| link.is_bidirectional)
         })
         .await;
+        // A peer without stream management would not send these stanzas again.
+        if !context.checks.is_empty() {
+            poll_until(CHECK_TIMEOUT, || context.checks.is_empty()).await;
+        }
     }
 
     fn is_any_queue(&self, is: fn(&RemoteServerQueue) -> bool) -> bool {
@@ -229,7 +226,7 @@ impl DomainService for FederationService {
             // returned request for the next page, because the other node already sends that
             // request.
             FederationBlockUpdate::BlockList(stanza) => {
-                drop(pubsub_block_lists::apply_stanza(context, stanza));
+                drop(context.lists.apply_stanza(stanza));
             }
         }
     }
@@ -238,7 +235,7 @@ impl DomainService for FederationService {
         let Some(context) = self.shared.context.get() else {
             return;
         };
-        context.connector.policy.pubsub_lists.schedule_refetch();
+        context.lists.schedule_refetch();
         let has_moved = |domain: &str| {
             let nodes = context.nodes.as_ref().zip(BareJid::parse(domain).ok());
             nodes.is_some_and(|(nodes, domain)| nodes.home(&domain).is_some())

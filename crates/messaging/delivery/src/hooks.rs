@@ -88,6 +88,15 @@ pub enum RoomChange {
 /// Permission for a message or a registration, or the error for the client.
 pub type HookVerdict = Result<(), Box<StanzaError>>;
 
+/// The connection on which the stanzas of a check have arrived.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StanzaOrigin {
+    /// Whether it is a stream from another server.
+    pub is_remote: bool,
+    /// The IP address of the client or server, if it is known.
+    pub address: Option<IpAddr>,
+}
+
 /// Receives events and decides checks. No method blocks, and every future resolves within a few seconds.
 pub trait HookHandler: Send + Sync + fmt::Debug {
     /// Whether events are wanted. Called for every message.
@@ -99,8 +108,15 @@ pub trait HookHandler: Send + Sync + fmt::Debug {
     /// Whether any of a client's stanzas needs a check. Called for every batch.
     fn needs_check(&self, stanzas: &[Stanza]) -> bool;
 
+    /// Whether a stanza from another server may need a check. Called for every stanza.
+    fn needs_incoming_check(&self, stanza: &Stanza) -> bool;
+
     /// Returns one verdict for each stanza, in order. Stanzas that need no check are allowed.
-    fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>>;
+    fn check_stanzas(
+        &self,
+        stanzas: Vec<Stanza>,
+        origin: StanzaOrigin,
+    ) -> BoxFuture<'static, Vec<HookVerdict>>;
 
     /// Decides whether the client at `address` may register `account`.
     fn check_registration(
@@ -139,10 +155,27 @@ impl Hooks {
         self.0.as_ref().is_some_and(|it| it.needs_check(stanzas))
     }
 
-    /// See [`HookHandler::check_stanzas`].
+    /// See [`HookHandler::needs_incoming_check`].
+    #[inline]
+    pub fn needs_incoming_check(&self, stanza: &Stanza) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|it| it.needs_incoming_check(stanza))
+    }
+
+    /// Checks the stanzas of local accounts that have no connection of their own.
     pub fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>> {
+        self.check_stanzas_from(stanzas, StanzaOrigin::default())
+    }
+
+    /// See [`HookHandler::check_stanzas`].
+    pub fn check_stanzas_from(
+        &self,
+        stanzas: Vec<Stanza>,
+        origin: StanzaOrigin,
+    ) -> BoxFuture<'static, Vec<HookVerdict>> {
         match &self.0 {
-            Some(handler) => handler.check_stanzas(stanzas),
+            Some(handler) => handler.check_stanzas(stanzas, origin),
             None => ready(vec![Ok(()); stanzas.len()]).boxed(),
         }
     }

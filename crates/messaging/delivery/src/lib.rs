@@ -43,7 +43,9 @@ pub use handled_stanzas::HandledStanzaNotifier;
 pub use home::{
     AccountActors, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
 };
-pub use hooks::{HookEvent, HookHandler, HookVerdict, Hooks, ReportedMessage, RoomChange};
+pub use hooks::{
+    HookEvent, HookHandler, HookVerdict, Hooks, ReportedMessage, RoomChange, StanzaOrigin,
+};
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };

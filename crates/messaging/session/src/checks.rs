@@ -7,7 +7,7 @@
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context};
-use rookery_delivery::{FlowControlPermit, HookVerdict, SessionDelivery};
+use rookery_delivery::{FlowControlPermit, HookVerdict, SessionDelivery, StanzaOrigin};
 use rookery_stanza::{PresenceType, Stanza, StanzaType, ns};
 
 use crate::actor::{SessionActor, SessionConnectionState};
@@ -43,7 +43,12 @@ impl SessionActor {
             return self.submit_to_home(stanzas, permit, ctx);
         }
         self.unchecked.get_or_insert_default();
-        let check = wrap_future(hooks.check_stanzas(stanzas.clone()));
+        let key = self.session.key();
+        let origin = StanzaOrigin {
+            is_remote: false,
+            address: key.and_then(|it| self.shared.registry.address(&it.jid)),
+        };
+        let check = wrap_future(hooks.check_stanzas_from(stanzas.clone(), origin));
         ctx.spawn(check.map(|verdicts, act: &mut Self, ctx| {
             act.apply_verdicts(stanzas, verdicts, permit, ctx);
             act.submit_held(ctx);

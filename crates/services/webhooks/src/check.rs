@@ -1,10 +1,9 @@
 //! Asks the service whether stanzas and registrations are allowed.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use reqwest::StatusCode;
 use rookery_delivery::HookVerdict;
@@ -21,6 +20,7 @@ use crate::metrics::{CheckResult, RequestKind};
 use crate::occupants::OccupantLookup;
 use crate::payload::{Fields, random_id};
 use crate::queue::batch_len;
+use crate::recipients::StrangerLookup;
 
 const MAX_REASON_CHARS: usize = 200;
 /// Limits of a stanza's copies for its listed recipients. A stanza that exceeds one is refused.
@@ -29,7 +29,8 @@ const MAX_COPIED_BYTES: usize = 4 << 20;
 
 /// The subject of a check.
 pub(crate) enum Check {
-    Stanza(Stanza),
+    /// A stanza, and the address of the client or server that sent it.
+    Stanza(Stanza, Option<IpAddr>),
     Registration(BareJid, IpAddr),
 }
 
@@ -55,9 +56,32 @@ struct Refusal {
 impl Check {
     async fn occupants(&self, lookup: &mut OccupantLookup<'_>) -> Option<BTreeSet<Jid>> {
         match self {
-            Self::Stanza(stanza) => lookup.recipients(stanza).await,
+            Self::Stanza(stanza, _) => lookup.recipients(stanza).await,
             Self::Registration(..) => Some(BTreeSet::new()),
         }
+    }
+
+    /// Whether the sender is a stranger, for each recipient of which that is known.
+    async fn strangers(
+        &self,
+        occupants: &BTreeSet<Jid>,
+        lookup: &mut StrangerLookup,
+    ) -> BTreeMap<Jid, bool> {
+        let mut found = BTreeMap::new();
+        if let Self::Stanza(stanza, _) = self
+            && let Some(from) = &stanza.from
+        {
+            let listed = &content::listed_recipients(stanza) | occupants;
+            for to in stanza.to.iter().chain(listed.iter().take(MAX_COPIES)) {
+                found.extend(
+                    lookup
+                        .is_stranger(from, to)
+                        .await
+                        .map(|it| (to.clone(), it)),
+                );
+            }
+        }
+        found
     }
 
     /// Serialises the check, which has the index `check`. Returns `None` if it is too large.
@@ -65,6 +89,7 @@ impl Check {
         &self,
         check: usize,
         occupants: &BTreeSet<Jid>,
+        strangers: &BTreeMap<Jid, bool>,
         has_bodies: bool,
         now: u64,
     ) -> Option<Vec<Question>> {
@@ -76,8 +101,8 @@ impl Check {
                 id,
             }
         };
-        let stanza = match self {
-            Self::Stanza(stanza) => content::without_photo(stanza.clone()),
+        let (stanza, address) = match self {
+            Self::Stanza(stanza, address) => (content::without_photo(stanza.clone()), address),
             Self::Registration(account, address) => {
                 let fields = Fields::default()
                     .with("jid", account)
@@ -94,13 +119,20 @@ impl Check {
         if listed.len() > MAX_COPIES || listed.len() * stanza.size() > MAX_COPIED_BYTES {
             return None;
         }
-        let direct = (listed.is_empty() || !content::is_multicast(&stanza))
-            .then(|| Fields::default().with_stanza(&stanza, has_bodies));
-        let copies = listed.into_iter().map(|to| {
+        let fields = |stanza: &Stanza| {
             Fields::default()
-                .with_optional("via", stanza.to.as_ref())
-                .with_stanza(&stanza.clone().with_to(to), has_bodies)
-        });
+                .with_stanza(stanza, has_bodies)
+                .with_optional("address", address.map(|it| it.to_canonical()))
+                .with_optional(
+                    "stranger",
+                    stanza.to.as_ref().and_then(|it| strangers.get(it)),
+                )
+        };
+        let direct =
+            (listed.is_empty() || !content::is_multicast(&stanza)).then(|| fields(&stanza));
+        let copies = listed
+            .into_iter()
+            .map(|to| fields(&stanza.clone().with_to(to)).with_optional("via", stanza.to.as_ref()));
         Some(
             direct
                 .into_iter()
@@ -112,21 +144,27 @@ impl Check {
 }
 
 impl WebhookState {
-    /// Returns one verdict for each of a client's checks. The requests run on the control runtime, so that they take
+    /// Returns one verdict for each of a sender's checks. The requests run on the control runtime, so that they take
     /// no time from the caller's thread.
     pub(crate) async fn check(
         self: Arc<Self>,
         endpoint: Arc<Endpoint>,
         checks: Vec<Check>,
+        strangers: StrangerLookup,
+        deadline: Instant,
     ) -> Vec<HookVerdict> {
+        if checks.is_empty() {
+            return Vec::new();
+        }
         let config = &endpoint.config.check;
         let (count, on_failure) = (checks.len(), config.on_failure);
-        let deadline = self.clock.now() + Duration::from_millis(config.timeout_milliseconds);
         let (reply, replied) = oneshot::channel();
         let state = Arc::clone(&self);
         let task = async move {
             state.metrics.waiting_clients.add(1);
-            let verdicts = state.ask_in_batches(&endpoint, &checks, deadline).await;
+            let verdicts = state
+                .ask_in_batches(&endpoint, &checks, strangers, deadline)
+                .await;
             state.metrics.waiting_clients.add(-1);
             drop(reply.send(verdicts));
         };
@@ -157,6 +195,7 @@ impl WebhookState {
         &self,
         endpoint: &Endpoint,
         checks: &[Check],
+        mut contacts: StrangerLookup,
         deadline: Instant,
     ) -> Vec<Option<HookVerdict>> {
         let (config, now) = (&endpoint.config, self.clock.unix_millis());
@@ -174,7 +213,9 @@ impl WebhookState {
                     combine(&mut verdicts, index, None);
                     BTreeSet::new()
                 });
-                if let Some(more) = check.questions(index, &occupants, config.check.bodies, now) {
+                let strangers = check.strangers(&occupants, &mut contacts).await;
+                let bodies = config.check.bodies;
+                if let Some(more) = check.questions(index, &occupants, &strangers, bodies, now) {
                     bytes += size(&more);
                     questions.extend(more);
                 } else {
@@ -186,10 +227,8 @@ impl WebhookState {
             if count == 0 {
                 break;
             }
-            let (ids, items): (Vec<_>, Vec<_>) = questions
-                .range(..count)
-                .map(|it| (it.id.as_str(), &*it.json))
-                .unzip();
+            let batch = questions.range(..count);
+            let (ids, items): (Vec<_>, Vec<_>) = batch.map(|it| (&*it.id, &*it.json)).unzip();
             let request = Request::new(&items);
             let ask = async {
                 let _slot = endpoint.check_slots.acquire().await;

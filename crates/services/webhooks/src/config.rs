@@ -60,12 +60,15 @@ pub struct WebhooksConfig {
 pub struct WebhookCheckConfig {
     /// The `http://` or `https://` URL that receives checks. Without it, nothing is checked.
     pub url: Option<String>,
-    /// Whether to check the messages that clients send. Without it, `presence` and `iq` have no effect.
+    /// Whether to check the messages that clients send. Without it, `presence`, `iq` and `incoming` have no effect.
     pub messages: bool,
     /// Whether to also check presence with text: a status, or a nickname for a room.
     pub presence: bool,
     /// Whether to also check requests with text: vCards, pubsub items, the administration of rooms, and offers of calls and files.
     pub iq: bool,
+    /// Whether to also check what strangers and rooms' occupants send from other servers, and contact requests without
+    /// text. Checks then have the field `stranger`, which costs a read of the recipient's roster.
+    pub incoming: bool,
     /// Whether to check in-band registrations.
     pub registrations: bool,
     /// Whether checks include the content of messages.
@@ -243,6 +246,7 @@ impl Default for WebhookCheckConfig {
             messages: true,
             presence: true,
             iq: true,
+            incoming: false,
             registrations: true,
             bodies: false,
             timeout_milliseconds: 1000,

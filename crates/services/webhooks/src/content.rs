@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rookery_archive::MessageContentKind;
 use rookery_stanza::payload::mucsub;
-use rookery_stanza::{IqType, Jid, PayloadName, PresenceType, Stanza, StanzaType, ns};
+use rookery_stanza::{IqType, Jid, MessageType, PayloadName, PresenceType, Stanza, StanzaType, ns};
 
 const ADDRESS: &str = "http://jabber.org/protocol/address";
 const JINGLE: &str = "urn:xmpp:jingle:1";
@@ -74,6 +74,27 @@ pub(crate) fn has_content(stanza: &Stanza) -> bool {
             namespace => PUBLISHING_REQUESTS.contains(&namespace) || is_for_another_user(stanza),
         }),
         StanzaType::Iq(_) => false,
+    }
+}
+
+/// Whether a stanza asks for a presence subscription (RFC 6121 §3.1).
+pub(crate) fn is_contact_request(stanza: &Stanza) -> bool {
+    stanza.kind == StanzaType::Presence(PresenceType::Subscribe)
+}
+
+/// Whether a request chooses a nickname under which its sender can write to a room without a join.
+pub(crate) fn sets_nickname(stanza: &Stanza) -> bool {
+    stanza.has("subscribe", mucsub::NAMESPACE)
+}
+
+/// Whether a user sees a stanza from an unknown sender. Clients show groupchat messages only of rooms that they joined.
+pub(crate) fn is_shown_to_account(stanza: &Stanza) -> bool {
+    match stanza.kind {
+        StanzaType::Message(MessageType::Groupchat) | StanzaType::Iq(_) => false,
+        StanzaType::Message(_) => has_content(stanza),
+        StanzaType::Presence(_) => {
+            is_contact_request(stanza) || stanza.names().iter().any(is_presence_content)
+        }
     }
 }
 

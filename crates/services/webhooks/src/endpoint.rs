@@ -16,9 +16,10 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use crate::config::{WebhooksConfig, WebhooksConfigError, parse_url};
-use crate::content::has_content;
+use crate::content::{has_content, is_contact_request, is_shown_to_account, sets_nickname};
 use crate::metrics::RequestResult;
 use crate::payload::{self, EventType};
+use crate::recipients::RecipientKind;
 use crate::signature::SigningKeys;
 
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -146,19 +147,36 @@ impl Endpoint {
 
     /// Whether a client's stanza needs a check.
     pub(crate) fn checks(&self, stanza: &Stanza) -> bool {
+        let from = stanza.from.as_ref();
+        self.selects(stanza)
+            && from.is_some_and(|it| self.covers(it.domain()))
+            && (has_content(stanza) || self.config.check.incoming && is_contact_request(stanza))
+    }
+
+    /// Whether a stanza from another server needs a check, unless it is for an account that knows the sender.
+    pub(crate) fn checks_incoming(&self, stanza: &Stanza, recipient: RecipientKind) -> bool {
+        let domain = stanza.to.as_ref().map_or("", Jid::domain);
+        self.config.check.incoming
+            && self.selects(stanza)
+            && !stanza.is_error()
+            && match recipient {
+                RecipientKind::Account => self.covers(domain) && is_shown_to_account(stanza),
+                RecipientKind::Room => {
+                    let host = domain.split_once('.').map_or(domain, |(_, host)| host);
+                    (self.covers(domain) || self.covers(host)) && has_content(stanza)
+                }
+            }
+    }
+
+    /// Whether the settings turn on checks for this kind of stanza.
+    fn selects(&self, stanza: &Stanza) -> bool {
         let config = &self.config.check;
-        let is_selected = match stanza.kind {
-            StanzaType::Message(_) => true,
-            StanzaType::Presence(_) => config.presence,
-            StanzaType::Iq(_) => config.iq,
-        };
         config.messages
-            && is_selected
-            && stanza
-                .from
-                .as_ref()
-                .is_some_and(|it| self.covers(it.domain()))
-            && has_content(stanza)
+            && match stanza.kind {
+                StanzaType::Message(_) => true,
+                StanzaType::Presence(_) => config.presence,
+                StanzaType::Iq(_) => config.iq || config.presence && sets_nickname(stanza),
+            }
     }
 
     /// Signs and sends a request, and requires a 2xx status. The caller sets the timeout.

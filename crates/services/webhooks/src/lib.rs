@@ -16,6 +16,7 @@ mod occupants;
 mod payload;
 mod queue;
 mod receiver;
+mod recipients;
 mod sender;
 mod signature;
 
@@ -29,7 +30,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use rookery_delivery::{HookEvent, HookHandler, HookVerdict, Hooks};
+use rookery_delivery::{HookEvent, HookHandler, HookVerdict, Hooks, StanzaOrigin};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
@@ -45,6 +46,8 @@ pub use hosts::HostWebhook;
 use metrics::{RequestKind, RequestResult, WebhookMetrics};
 pub use occupants::{OccupantFinder, RoomOccupants};
 use receiver::Receiver;
+pub use recipients::{RecipientFinder, RecipientKind};
+use recipients::{Recipients, StrangerLookup};
 use sender::Sender;
 
 /// Limit of clients that wait for a check. Further checks fail at once.
@@ -62,11 +65,13 @@ struct WebhookState {
     host_settings: Mutex<HostSettings>,
     /// The total size of the hosts' queues.
     host_bytes: AtomicUsize,
-    /// Copies of two settings, so that an unused hook costs a stanza one load.
+    /// Copies of settings, so that an unused hook costs a stanza one load.
     sends_events: AtomicBool,
     checks_messages: AtomicBool,
+    checks_incoming: AtomicBool,
     shares_rooms: AtomicBool,
     occupants: OnceLock<Box<dyn OccupantFinder>>,
+    recipients: OnceLock<Arc<Recipients>>,
     /// Signals that a queue has become empty.
     emptied: Notify,
     is_stopping: AtomicBool,
@@ -98,8 +103,10 @@ impl Webhooks {
             host_bytes: AtomicUsize::new(0),
             sends_events: AtomicBool::new(false),
             checks_messages: AtomicBool::new(false),
+            checks_incoming: AtomicBool::new(false),
             shares_rooms: AtomicBool::new(false),
             occupants: OnceLock::new(),
+            recipients: OnceLock::new(),
             emptied: Notify::new(),
             is_stopping: AtomicBool::new(false),
             senders: TaskScope::new("webhook senders", runtime.clone(), MAX_SENDERS),
@@ -122,6 +129,9 @@ impl Webhooks {
         state
             .checks_messages
             .store(checks_messages, Ordering::Relaxed);
+        state
+            .checks_incoming
+            .store(checks_messages && config.check.incoming, Ordering::Relaxed);
         self.change_hosts(|it| (it.config, it.client) = (config.clone(), None));
         Ok(())
     }
@@ -142,6 +152,12 @@ impl Webhooks {
     /// Lets checks name the accounts behind occupant JIDs. Only the first call has an effect.
     pub fn set_occupant_finder(&self, finder: Box<dyn OccupantFinder>) {
         self.0.occupants.get_or_init(|| finder);
+    }
+
+    /// Lets checks tell strangers from contacts. Only the first call has an effect.
+    pub fn set_recipient_finder(&self, finder: Box<dyn RecipientFinder>) {
+        let recipients = || Arc::new(Recipients::new(finder, self.0.clock.clone()));
+        self.0.recipients.get_or_init(recipients);
     }
 
     fn change_hosts(&self, change: impl FnOnce(&mut HostSettings)) {
@@ -180,6 +196,28 @@ impl Webhooks {
 }
 
 impl WebhookState {
+    /// Whether a stanza from another server needs a check, as far as that is known without the store.
+    fn may_check_incoming(&self, endpoint: &Endpoint, stanza: &Stanza) -> bool {
+        let (Some(recipients), Some(from), Some(to)) =
+            (self.recipients.get(), &stanza.from, &stanza.to)
+        else {
+            return false;
+        };
+        !recipients.is_recently_known(from, to)
+            && (recipients.kind(to)).is_some_and(|it| endpoint.checks_incoming(stanza, it))
+    }
+
+    /// Returns the deadline of checks that start now, and a lookup that leaves half of that time to the service.
+    fn start_checks(&self, endpoint: &Endpoint) -> (Instant, StrangerLookup) {
+        let (config, now) = (&endpoint.config.check, self.clock.now());
+        let timeout = Duration::from_millis(config.timeout_milliseconds);
+        let recipients = self.recipients.get().filter(|_| config.incoming);
+        (
+            now + timeout,
+            StrangerLookup::new(recipients.cloned(), now + timeout / 2),
+        )
+    }
+
     /// Runs a request until `deadline`, and records its result.
     async fn attempt<T>(
         &self,
@@ -246,21 +284,39 @@ impl HookHandler for Webhooks {
                 .is_some_and(checks_any)
     }
 
-    fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>> {
+    fn needs_incoming_check(&self, stanza: &Stanza) -> bool {
+        let may_check = |endpoint: &Endpoint| self.0.may_check_incoming(endpoint, stanza);
+        self.0.checks_incoming.load(Ordering::Relaxed)
+            && (self.0.provider.endpoint.get().as_deref()).is_some_and(may_check)
+    }
+
+    fn check_stanzas(
+        &self,
+        stanzas: Vec<Stanza>,
+        origin: StanzaOrigin,
+    ) -> BoxFuture<'static, Vec<HookVerdict>> {
         let mut verdicts = vec![Ok(()); stanzas.len()];
         let Some(endpoint) = self.0.provider.endpoint().filter(|it| it.check.is_some()) else {
             return ready(verdicts).boxed();
         };
-        let checked = stanzas
-            .into_iter()
-            .enumerate()
-            .filter(|(_, it)| endpoint.checks(it));
-        let (indices, checks): (Vec<_>, _) = checked
-            .map(|(index, it)| (index, Check::Stanza(it)))
-            .unzip();
-        let answers = Arc::clone(&self.0).check(endpoint, checks);
+        let state = Arc::clone(&self.0);
         Box::pin(async move {
-            for (index, answer) in indices.into_iter().zip(answers.await) {
+            let (deadline, mut strangers) = state.start_checks(&endpoint);
+            let (mut indices, mut checks) = (Vec::new(), Vec::new());
+            for (index, stanza) in stanzas.into_iter().enumerate() {
+                let is_checked = if origin.is_remote {
+                    state.may_check_incoming(&endpoint, &stanza)
+                        && !strangers.is_known(&stanza).await
+                } else {
+                    endpoint.checks(&stanza)
+                };
+                if is_checked {
+                    indices.push(index);
+                    checks.push(Check::Stanza(stanza, origin.address));
+                }
+            }
+            let answers = state.check(endpoint, checks, strangers, deadline).await;
+            for (index, answer) in indices.into_iter().zip(answers) {
                 if let Some(verdict) = verdicts.get_mut(index) {
                     *verdict = answer;
                 }
@@ -280,8 +336,9 @@ impl HookHandler for Webhooks {
         let Some(endpoint) = self.0.provider.endpoint().filter(applies) else {
             return ready(Ok(())).boxed();
         };
-        let answers =
-            Arc::clone(&self.0).check(endpoint, vec![Check::Registration(account, address)]);
+        let (deadline, strangers) = self.0.start_checks(&endpoint);
+        let checks = vec![Check::Registration(account, address)];
+        let answers = Arc::clone(&self.0).check(endpoint, checks, strangers, deadline);
         answers.map(|it| it.into_iter().collect()).boxed()
     }
 }

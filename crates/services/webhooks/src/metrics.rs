@@ -88,7 +88,7 @@ event_monitor: FaultMonitor::of(registry, Fault::WebhookEvents),
             requests: registry.counters2("webhook_requests_total", "Requests to the webhook service, by kind and result."),
             durations: registry.histograms("webhook_request_duration_seconds", "Duration of requests to the webhook service, by kind."),
             checks: registry.counters("webhook_checks_total", "Webhook checks of stanzas and registrations, by result. A failed check gets the default verdict."),
-            waiting_clients: registry.gauge("webhook_waiting_clients", "Clients that wait for a webhook check."),
+            waiting_clients: registry.gauge("webhook_waiting_clients", "Clients and remote senders that wait for a webhook check."),
         }
     }
 }

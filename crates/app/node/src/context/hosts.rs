@@ -45,6 +45,8 @@ impl NodeContext {
         self.scopes
             .node
             .spawn("hosts", async move { polled.poll().await })?;
+        // The hosts decide which lists are on this server's own pubsub service.
+        self.start_spam_lists(stores).await?;
         self.health.wait_status().begin("the listeners to open");
         Ok(registry)
     }

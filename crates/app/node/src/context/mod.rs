@@ -59,6 +59,7 @@ pub(crate) struct NodeContext {
     pub(crate) sessions: SessionRegistry,
     pub(crate) webhooks: rookery_webhooks::Webhooks,
     pub(crate) ad_hoc_administration: ServiceAdministration,
+    pub(crate) spam_lists: Arc<rookery_spam_lists::ListRegistry>,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
     /// The services with domains of their own, such as rooms and pubsub.
@@ -118,7 +119,7 @@ impl NodeContext {
             DeliveryMetrics::of(&registry).traces,
         );
         let built_in = BuiltInServices::prepare(&config, &hosts, &clock, &control, &registry);
-        let servers = FederationService::prepare(&config.federation, &registry, &clock);
+        let servers = FederationService::prepare(&config.federation, &registry);
         let components = components::load(&config, &hosts.table.get(), &registry)?;
         let others: [Arc<dyn DomainService>; 2] =
             [Arc::new(components.clone()), Arc::new(built_in.sip.clone())];
@@ -127,6 +128,7 @@ impl NodeContext {
             services = services.with_federation(Arc::new(servers.clone()), hosts.names.clone());
         }
         Ok(Self {
+            spam_lists: crate::spam_lists::open(&settings, &hosts, &clock, &registry)?,
             directories: crate::directories::open(&settings, &hosts, &control, &registry)?,
             config,
             settings,

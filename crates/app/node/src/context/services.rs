@@ -24,6 +24,7 @@ use crate::error::NodeError;
 use crate::hosts::ServedHosts;
 use crate::stores::OpenedStores;
 use crate::threads::WorkerThreads;
+use crate::webhooks::StoredRecipients;
 use crate::{federation, pubsub, relay, rooms, sip};
 
 /// The services that are part of the server and have domains of their own.
@@ -103,6 +104,8 @@ impl NodeContext {
         router: &AccountRouter,
         cluster: Option<&JoinedCluster>,
     ) -> Result<(), NodeError> {
+        let recipients = StoredRecipients::new(&self.hosts, stores);
+        self.webhooks.set_recipient_finder(Box::new(recipients));
         federation::open(self, certificates, router, cluster)?;
         let environment = ServiceActorDeps {
             entities: StoreAndMessageLog {

@@ -173,6 +173,9 @@ impl S2sConnection {
         // request then fails at once, and it looks for another stream.
         self.send_requests = None;
         let is_over = self.final_bytes.is_some();
+        if !is_over && self.inbound.has_stream_management {
+            crate::received::checked(&self.inbound.received).await;
+        }
         if let Some(mut outbound) = self.outbound.take() {
             outbound.abandon_dialback(&mut self.stream);
             let is_missed = self.stream.is_outbound() && self.stream.is_bidirectional() && !is_over;

@@ -78,6 +78,7 @@ impl S2sConnection {
         let mut connection = Self::new(context, socket, stream);
         let time_limit = Duration::from_secs(connection.config.negotiation_timeout_seconds);
         connection.deadline = Some(connection.last_write_progress + time_limit);
+        connection.inbound.peer = Some(place.peer().ip());
         connection.slot = Some(place);
         connection.identity = Some(identity);
         connection
@@ -108,9 +109,9 @@ impl S2sConnection {
         Self {
             context: Arc::clone(context),
             config: context.connector.stream.snapshot(),
+            inbound: StreamReceiveHalf::new(context, socket.peer.map(|it| it.ip())),
             socket,
             stream,
-            inbound: StreamReceiveHalf::new(context),
             outbound: None,
             idle_signal: Arc::default(),
             slot: None,

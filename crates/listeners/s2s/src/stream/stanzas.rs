@@ -14,6 +14,7 @@ use rookery_xml::XmlError;
 
 use super::{S2sStream, S2sStreamEffect, is_stanza};
 use crate::envelope::{RejectedStanzaHeader, error_in_place_of};
+use crate::refusal::remainder;
 
 // === impl S2sStream ===
 
@@ -118,11 +119,13 @@ impl S2sStream {
 
     fn unless_blocked(&self, stanza: Stanza) -> S2sStreamEffect {
         let from = stanza.from.as_ref();
-        if from.is_some_and(|from| self.policy.blocks(from)) {
+        if !from.is_some_and(|from| self.policy.blocks(from)) {
+            S2sStreamEffect::Stanza(stanza)
+        } else if let Some(remainder) = remainder(&stanza) {
+            S2sStreamEffect::Stanza(remainder)
+        } else {
             let error = StanzaError::new(Condition::PolicyViolation);
             S2sStreamEffect::Fault(Box::new(InvalidStanza { stanza, error }))
-        } else {
-            S2sStreamEffect::Stanza(stanza)
         }
     }
 

@@ -195,6 +195,54 @@ async fn text_is_checked_with_its_real_recipients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_nickname_is_checked_like_a_join_however_it_is_chosen() {
+    let (mut service, server) = start("iq = false\ntimeout_milliseconds = 3000").await;
+    let mut romeo = online(&server, "romeo").await;
+    for stanza in [
+        format!("<presence to='{ROOM}/spam'/>"),
+        format!(
+            "<iq type='set' id='s' to='{ROOM}'><subscribe xmlns='urn:xmpp:mucsub:0' nick='spam'/></iq>"
+        ),
+    ] {
+        romeo.send(stanza).await.unwrap();
+        let request = service.next().await.unwrap();
+        let refusal = refuse(&verified(&request)[0], "no");
+        request.answer(refusal);
+        until_text(&mut romeo, "policy-violation").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_incoming_a_bare_request_is_checked_and_a_stranger_is_named() {
+    let (mut service, server) = start("incoming = true\ntimeout_milliseconds = 3000").await;
+    let (mut romeo, mut juliet) = (
+        online(&server, "romeo").await,
+        online(&server, "juliet").await,
+    );
+    juliet
+        .send("<iq type='set' id='added'><query xmlns='jabber:iq:roster'><item jid='romeo@localhost'/></query></iq>")
+        .await
+        .unwrap();
+    until_text(&mut juliet, "added").await;
+    for (to, stranger) in [
+        ("nurse@localhost", json!("true")),
+        ("juliet@localhost", json!("false")),
+        ("a@remote.invalid", json!(null)),
+    ] {
+        romeo
+            .send(format!("<presence type='subscribe' to='{to}'/>"))
+            .await
+            .unwrap();
+        let request = service.next().await.unwrap();
+        let check = verified(&request).remove(0);
+        assert_eq!(check["data"]["stranger"], stranger, "{to}");
+        assert_eq!(check["data"]["address"], "127.0.0.1");
+        request.answer(refuse(&check, "no"));
+        until_text(&mut romeo, "policy-violation").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn padding_does_not_bypass_a_check_or_harm_other_messages() {
     let (mut service, server) = start("bodies = true\ntimeout_milliseconds = 3000").await;
     let (mut romeo, mut juliet) = (
