@@ -79,6 +79,9 @@ placeholder-for-a-secret-that-is-not-checked
 {{- else if and (kindIs "string" $value) (ne $key "directory") (include "rookery.isInside" (dict "path" $value "directories" $.directories)) -}}
 {{- if regexMatch `(secret|password|key)_file$` $key -}}
 {{- $_ := set $settings $key (include "rookery.placeholderFile" .) -}}
+{{- else if eq $key "file" -}}
+{{- /* A block list needs a source, and an empty one is valid. */ -}}
+{{- $_ := set $settings $key "/dev/null" -}}
 {{- else -}}
 {{- $_ := unset (unset $settings $key) (get $companions $key) -}}
 {{- end -}}

@@ -317,6 +317,7 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
     }
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
+    rookery_node::check_spam_list_files(&loaded.config)?;
     rookery_node::check_sip_files(&loaded.config)?;
     rookery_node::check_webhook_files(&loaded.config)?;
     rookery_node::check_directory_files(&loaded.config)?;

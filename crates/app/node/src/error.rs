@@ -64,7 +64,10 @@ pub enum NodeError {
     /// The stored hosts cannot be read.
     #[error("cannot read the hosts from the store: {0}")]
     Hosts(StoreError),
-    /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
+    /// A block list or the phrase file cannot be loaded.
+    #[error(transparent)]
+    SpamLists(#[from] rookery_spam_lists::ListFileError),
+    /// The DNS resolver cannot be set up.
     #[error(transparent)]
     Federation(#[from] rookery_s2s::FederationStartError),
     /// An address cannot be listened on.
@@ -206,6 +209,7 @@ impl NodeError {
                 | Self::Keys(KeyError::NoWrappingKey)
                 | Self::Files(_)
                 | Self::Federation(_)
+                | Self::SpamLists(_)
                 | Self::Postgres(PostgresOpenError::Config(_))
                 | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
                 | Self::Cluster(

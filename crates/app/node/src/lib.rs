@@ -54,6 +54,7 @@ mod settings;
 mod signals;
 mod sip;
 mod slow_waits;
+mod spam_lists;
 mod stopwatch;
 mod stores;
 mod systemd;
@@ -88,6 +89,7 @@ pub use files::{
 pub use hosts::{HostRegistry, TenantBackup, TenantRestore};
 pub use identity::{KeyStore, StoreKindMark, wrapping_keys};
 pub use sip::check_files as check_sip_files;
+pub use spam_lists::check_files as check_spam_list_files;
 pub use stores::{OpenedStoreBackend, OpenedStores, SharedBackend, has_user_data};
 pub use threads::control_runtime;
 pub use webhooks::{check_files as check_webhook_files, start as start_webhooks};

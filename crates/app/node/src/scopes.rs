@@ -5,7 +5,7 @@ use tokio::runtime::Handle;
 
 /// Maximum number of the node's housekeeping tasks: heartbeat, readiness checks, certificates,
 /// HTTP.
-const MAX_NODE_TASKS: usize = 32;
+const MAX_NODE_TASKS: usize = 64;
 /// Limit of listener tasks; each address that clients connect to needs one.
 const MAX_LISTENER_TASKS: usize = 256;
 /// Limit of tasks for server-to-server connections and dialback verifications.

@@ -149,6 +149,10 @@ pub(crate) fn unused(config: &RookeryConfig) -> Vec<Service> {
         ),
         (Service::Directories, !config.directory.is_empty()),
         (Service::Components, !config.component.is_empty()),
+        (
+            Service::SpamLists,
+            !crate::spam_lists::settings(config).is_empty(),
+        ),
     ];
     all.into_iter().filter(|it| !it.1).map(|it| it.0).collect()
 }

@@ -21,7 +21,7 @@ use rookery_storage::{
 use super::provider::{self, ProviderSettings, ProviderWrite};
 
 /// The entity's address. No real domain ends in `.invalid` (RFC 6761 §6.4).
-pub(super) const ADDRESS: &str = "hosts.invalid";
+pub(crate) const ADDRESS: &str = "hosts.invalid";
 
 /// Named `HOST/OPTION`. The record `HOST/` says that the host exists.
 pub(super) const OPTION: &str = "host.options";

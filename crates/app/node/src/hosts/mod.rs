@@ -14,6 +14,7 @@ mod registry;
 mod restore;
 mod served;
 
+pub(crate) use catalog::ADDRESS as CATALOG_ADDRESS;
 pub(crate) use control::{HostAdmin, RELOAD_REQUEST};
 pub use registry::HostRegistry;
 pub(crate) use registry::HostsChanged;

@@ -126,7 +126,12 @@ impl ServedHosts {
         self.close_subdomains(config);
         // This table comes last, because it lets clients in.
         let table = hosts(config, &self.closed)
-            .with_abuse(config.abuse.policy(&config.abuse), self.spam_lists.clone())
+            .with_abuse(
+                config
+                    .abuse
+                    .policy(&rookery_abuse::HostAbuseConfig::default()),
+                self.spam_lists.clone(),
+            )
             .with_federation(config.federation.is_enabled())
             .with_components(configured.into_iter().filter(|it| !gateways.contains(it)))
             .with_host_services(services)
