@@ -210,6 +210,14 @@ overview:
         unit: ops
         queries:
           '{{action}} {{result}}': sum by (action, result) (rate(rookery_registration_requests_total[$__rate_interval]))
+      - title: Spam
+        question: What do the defences against spam refuse?
+        unit: ops
+        queries:
+          from strangers: sum(rate(rookery_strangers_messages_refused_total[$__rate_interval]))
+          from our accounts: sum(rate(rookery_first_contacts_refused_total[$__rate_interval]))
+          in rooms: sum(rate(rookery_muc_spam_refusals_total[$__rate_interval]))
+          dropped reports: sum(rate(rookery_abuse_reports_dropped_total[$__rate_interval]))
       - title: Searches
         question: How many user directory searches run per second?
         unit: ops

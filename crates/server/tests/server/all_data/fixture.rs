@@ -11,7 +11,10 @@ const SETTINGS: &str = "[auth]\niterations = 4096\n[uploads]\nmax_age_days = 0\n
     [features.strangers]\nmessages = \"refuse\"\n[federation]\naddress = [\"127.0.0.1:0\"]\nname_servers = [\"127.0.0.1:9\"]\n";
 /// A SIP domain whose proxy never answers.
 const SIP: &str = "[sip]\naddress = [\"127.0.0.1:0\"]\n[[sip.domain]]\nname = \"sip.example\"\nproxy = \"127.0.0.1:9\"\n";
-const HOST: &str = "[abuse.desk]\nreport_days = 3650\n[[host]]\nname = \"localhost\"\nprivacy_lists = true\ninvitations = true\nuser_search = true\n";
+/// The settings that the previous release does not know.
+const NEW_SETTINGS: &str =
+    "[abuse.desk]\nreport_days = 3650\n[abuse.contacts]\nfirst_contacts = 100\n";
+const HOST: &str = "[[host]]\nname = \"localhost\"\nprivacy_lists = true\ninvitations = true\nuser_search = true\n";
 
 const ALICE: &str = "alice@localhost";
 pub(crate) const ROOM: &str = "team@conference.localhost";
@@ -24,7 +27,7 @@ const FILE: &str = "the uploaded text";
 /// The options of a server for the fixture, with `store` as its `[store]` section.
 pub(crate) fn options(store: &str) -> ServerOptions {
     ServerOptions {
-        extra: format!("{SETTINGS}{store}{HOST}"),
+        extra: format!("{SETTINGS}{store}{NEW_SETTINGS}{HOST}"),
         ..ServerOptions::default()
     }
 }
@@ -136,6 +139,9 @@ pub(crate) fn has_host(server: &Server) -> bool {
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     options.extra.push_str(SIP);
+    if options.program.is_some() {
+        options.extra = options.extra.replace(NEW_SETTINGS, "");
+    }
     let accounts = ["alice", "bob", "carol", "dave", "frank"]
         .map(str::to_owned)
         .to_vec();

@@ -117,6 +117,9 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
     for server in [&mut in_redis, &mut in_postgres, &mut embedded] {
         server.restart().await.unwrap();
         check_everything(server).await;
+        let reports = server.command(&["abuse", "reports"]).unwrap().stdout;
+        let reports = String::from_utf8_lossy(&reports);
+        assert!(reports.contains("spammer@") && reports.contains("alice@"));
     }
 }
 
@@ -139,9 +142,6 @@ async fn check_everything(server: &Server) {
     assert!(listed.starts_with(b"alice@localhost\n"));
     let tokens = server.command(&["token", "list"]).unwrap().stdout;
     assert!(String::from_utf8_lossy(&tokens).contains("helpdesk"));
-    let reports = server.command(&["abuse", "reports"]).unwrap().stdout;
-    let reports = String::from_utf8_lossy(&reports);
-    assert!(reports.contains("spammer@") && reports.contains("alice@"));
     assert!(fixture::has_host(server));
     crate::import_logins::check(server).await;
     assert!(fixture::has_group(server).await);

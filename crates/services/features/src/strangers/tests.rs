@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use rookery_abuse::{AbuseConfig, ListScope, Preset, SpamListSource, SpamLists, Strangers};
+use rookery_abuse::{
+    AbuseConfig, HostAbuseConfig, ListScope, Preset, SpamListSource, SpamLists, Strangers,
+};
 use rookery_extension::{ContactAddressKind, StrangerRefusal, VirtualHost, VirtualHosts};
 use rookery_stanza::{Jid, Stanza};
 
@@ -48,13 +50,16 @@ impl Juliet {
         change: impl FnOnce(&mut VirtualHost),
     ) -> Self {
         let mut host = montague();
-        host.abuse = Arc::new(abuse.policy(abuse));
+        host.abuse = Arc::new(abuse.policy(&HostAbuseConfig::default()));
         change(&mut host);
         let hosts =
             VirtualHosts::new([host]).with_host_services(["conference.montague.lit".to_owned()]);
         Self {
             fixture: TestHost::with_config(features),
-            hosts: hosts.with_abuse(abuse.policy(abuse), SpamLists::default()),
+            hosts: hosts.with_abuse(
+                abuse.policy(&HostAbuseConfig::default()),
+                SpamLists::default(),
+            ),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Messages about the affiliation of a user who is not in the room.
 
+use rookery_abuse::Strangers;
 use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::{BareJid, MessageType, Stanza};
 use rookery_xml::Element;
@@ -42,6 +43,7 @@ impl Room {
         &self,
         account: &BareJid,
         before: Affiliation,
+        requester: Option<&BareJid>,
         after: &mut RoomInputOutcome,
     ) {
         let now = self.access.affiliations.of(account);
@@ -53,8 +55,13 @@ impl Room {
             && before == Affiliation::None
             && now >= Affiliation::Member
         {
+            // An invitation in the room's own name passes every filter for strangers.
+            let hosts = self.shared_config.defences.hosts.get();
+            let is_filtered =
+                hosts.abuse_policy(account.domain()).contacts.strangers == Strangers::Refuse;
+            let inviter = requester.filter(|_| is_filtered).unwrap_or(&self.jid);
             let invite =
-                Element::new("invite", ns::USER).with_attribute("from", self.jid.to_string());
+                Element::new("invite", ns::USER).with_attribute("from", inviter.to_string());
             return after.send(self.invitation(invite).with_to(account.to_jid()));
         }
         let item = Element::new("item", ns::USER)

@@ -23,6 +23,8 @@ const MAX_ITEMS: usize = 500;
 pub(super) struct ActorAndReason {
     /// The nickname of the occupant who made the change.
     actor: Option<String>,
+    /// The user who asked for the change, unless an operator did.
+    requester: Option<BareJid>,
     pub(super) reason: Option<String>,
     /// Whether someone other than the affected user made the change. If so, that user is notified even when absent.
     is_by_others: bool,
@@ -84,9 +86,10 @@ impl Room {
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
+        let requester = (!self.access.is_operator(from)).then(|| from.bare());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
         let changes = items.map(|item| {
-            let decision = ActorAndReason::of(item, actor.clone());
+            let decision = ActorAndReason::of(item, actor.clone(), requester.clone());
             Ok::<_, Box<StanzaError>>((RoleOrAffiliationChange::parse(item, self)?, decision))
         });
         let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
@@ -213,7 +216,7 @@ impl Room {
         if present.is_empty() && self.access.affiliations.of(account) != before {
             self.announce_affiliation(account, split.deferred);
             if decision.is_by_others {
-                self.notify_absent(account, before, split.deferred);
+                self.notify_absent(account, before, decision.requester.as_ref(), split.deferred);
             }
         }
         for (nick, user, before) in present {
@@ -329,6 +332,7 @@ impl ActorAndReason {
     pub(super) fn without_actor(is_by_others: bool) -> Self {
         Self {
             actor: None,
+            requester: None,
             reason: None,
             is_by_others,
         }
@@ -336,10 +340,11 @@ impl ActorAndReason {
 
     /// Reads the `<reason/>` from the `muc#admin` `<item/>` with which `actor` changes another
     /// user's role or affiliation.
-    fn of(item: &Element, actor: Option<String>) -> Self {
+    fn of(item: &Element, actor: Option<String>, requester: Option<BareJid>) -> Self {
         let reason = item.child("reason", ns::ADMIN);
         Self {
             actor,
+            requester,
             reason: reason.map(|it| it.text().into_owned()),
             is_by_others: true,
         }
