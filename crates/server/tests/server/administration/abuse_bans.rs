@@ -25,6 +25,11 @@ fn confirmed(line: &str, preview: &Value) -> String {
     format!("{line} --confirm {}", preview["confirm"].as_str().unwrap())
 }
 
+async fn add(server: &Server, jid: &str) {
+    let user = json!({ "jid": jid, "password": Server::PASSWORD });
+    assert_eq!(request(server, "admin", "add_user", &user).await.0, 200);
+}
+
 /// Sends Bob a message, a contact request and an invitation to the room, and posts there.
 async fn spam(client: &mut Client, nick: &str) {
     join(client, nick).await;
@@ -174,11 +179,15 @@ async fn a_foreign_sender_is_not_banned_but_its_stanzas_are_withdrawn_even_if_it
 #[tokio::test(flavor = "multi_thread")]
 async fn selectors_spare_administrators_and_a_code_confirms_only_what_was_shown() {
     let mut options = desk_options();
-    options.extra = format!(
-        "\n[abuse]\nexempt = [\"trudy@localhost\"]\n{}",
-        options.extra
-    );
+    options
+        .extra
+        .insert_str(0, "\n[abuse]\nexempt = [\"trudy@localhost\"]\n");
+    // Imported accounts have no creation time.
+    let users = std::mem::take(&mut options.accounts);
     let server = Server::start(options).await.unwrap();
+    for user in users {
+        add(&server, &format!("{user}@localhost")).await;
+    }
     let line = "abuse ban --created-after 1h --except alice@localhost";
     let preview = run(&server, line);
     let actions = [
@@ -190,10 +199,7 @@ async fn selectors_spare_administrators_and_a_code_confirms_only_what_was_shown(
     let actions = actions
         .map(|(name, action)| json!({ "sender": format!("{name}@localhost"), "action": action }));
     assert_eq!(preview["senders"], json!(actions));
-    run(
-        &server,
-        &format!("user add later@localhost --password {}", Server::PASSWORD),
-    );
+    add(&server, "later@localhost").await;
     assert_eq!(
         try_run(
             &server,
@@ -258,14 +264,12 @@ async fn five_hundred_accounts_are_banned_through_another_node() {
         first,
         &format!("room create {ROOM} --owner carol@localhost"),
     );
-    let user = |it| json!({ "jid": format!("wave{it}@example.org"), "password": Server::PASSWORD });
-    let users = json!({ "users": (0..500).map(user).collect::<Vec<_>>() });
-    assert_eq!(request(first, "admin", "import_users", &users).await.0, 200);
     let send = async |number: usize| {
         let (from, to) = (
             format!("wave{number}@example.org"),
             format!("user{}@localhost", number % 50),
         );
+        add(first, &from).await;
         let xml = format!("<presence type='subscribe' to='{to}'/>");
         let mut requests = vec![
             (
