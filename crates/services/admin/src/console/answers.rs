@@ -62,10 +62,6 @@ pub(super) fn answer(
     let message = message.or_else(|| (count == 0).then(|| format!("{}: done", label(spec.name))));
     html! {
         (notices(answer))
-        @if let Some(code) = answer.field("confirm").as_str() {
-            p.note { "This is a preview, and nothing is changed yet. Check the list below." }
-            (forms::confirm(cx, operation, request, code))
-        }
         @if answer.contains_key("token") || answer.contains_key("secret") { p.note { "Copy this now. It is shown only once." } }
         @if let Some(message) = message {
             @if spec.is_mutating { p.success role="status" { (message) } } @else { pre { (message) } }
@@ -77,6 +73,10 @@ pub(super) fn answer(
                 @if count > 1 { h3 { (label(name)) } }
                 (table(cx, spec.name, name, answer.rows(name)))
             }
+        }
+        @if let Some(code) = answer.field("confirm").as_str() {
+            p.note { "This is a preview. Nothing is changed until you confirm it." }
+            (forms::confirm(cx, operation, request, code))
         }
     }
 }
