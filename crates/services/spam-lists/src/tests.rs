@@ -100,7 +100,7 @@ fn an_unusable_file_keeps_the_previous_version_and_shows_in_the_health() {
         ..ListSettings::default()
     };
     let message = stanza("<message><body>bad.example</body></message>");
-    for settings in [as_list as fn(&Path) -> ListSettings, as_phrases] {
+    for settings in [as_list, as_phrases] {
         fs::write(&first, "bad.example").unwrap();
         let (lists, faults) = start(settings(&first));
         let applies = || lists.blocks(&jid("bad.example"), Rooms) || lists.forbids(&message);
