@@ -7,7 +7,7 @@ use crate::host::Host;
 use crate::output::{Output, Table};
 
 /// The value of `abuse.rooms.guest_burst` in the public preset.
-const GUEST_BURST: i64 = 90;
+const GUEST_BURST: i64 = 80;
 
 pub(crate) fn translate(host: &Host<'_>, table: &mut Table, out: &mut Output) {
     rooms(host, table, out);

@@ -100,7 +100,7 @@ fn defences_against_spam_are_translated() {
         modules: {mod_antispam: {rtbl_services: [l.example]}} => abuse.block_list.0.node = l.example/spam_source_domains
         modules: {mod_antispam: {spam_urls_file: /u}} => abuse.phrase_file = /u
         modules: {mod_muc_rtbl: {rtbl_server: l.example}} => abuse.block_list = [{ node = l.example/muc_bans_sha256, scope = [rooms] }]
-        modules: {mod_muc: {min_presence_interval: 4}} => host.0.abuse.rooms.guest_burst = 90
+        modules: {mod_muc: {min_presence_interval: 4}} => host.0.abuse.rooms.guest_burst = 80
         modules: {mod_muc: {max_user_conferences: 20}} => host.0.abuse.rooms.per_account = 20
         modules: {mod_muc: {access_admin: configure}} => host.0.abuse.rooms.admins_own_rooms = true
     ");
