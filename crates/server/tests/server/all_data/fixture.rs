@@ -11,9 +11,6 @@ const SETTINGS: &str = "[auth]\niterations = 4096\n[uploads]\nmax_age_days = 0\n
     [features.strangers]\nmessages = \"refuse\"\n[federation]\naddress = [\"127.0.0.1:0\"]\nname_servers = [\"127.0.0.1:9\"]\n";
 /// A SIP domain whose proxy never answers.
 const SIP: &str = "[sip]\naddress = [\"127.0.0.1:0\"]\n[[sip.domain]]\nname = \"sip.example\"\nproxy = \"127.0.0.1:9\"\n";
-/// The settings that the previous release does not know.
-const NEW_SETTINGS: &str =
-    "[abuse.desk]\nreport_days = 3650\n[abuse.contacts]\nfirst_contacts = 100\n";
 const HOST: &str = "[[host]]\nname = \"localhost\"\nprivacy_lists = true\ninvitations = true\nuser_search = true\n";
 
 const ALICE: &str = "alice@localhost";
@@ -27,7 +24,7 @@ const FILE: &str = "the uploaded text";
 /// The options of a server for the fixture, with `store` as its `[store]` section.
 pub(crate) fn options(store: &str) -> ServerOptions {
     ServerOptions {
-        extra: format!("{SETTINGS}{store}{NEW_SETTINGS}{HOST}"),
+        extra: format!("{SETTINGS}{store}{HOST}"),
         ..ServerOptions::default()
     }
 }
@@ -139,9 +136,6 @@ pub(crate) fn has_host(server: &Server) -> bool {
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     options.extra.push_str(SIP);
-    if options.program.is_some() {
-        options.extra = options.extra.replace(NEW_SETTINGS, "");
-    }
     let accounts = ["alice", "bob", "carol", "dave", "frank"]
         .map(str::to_owned)
         .to_vec();
@@ -153,9 +147,6 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     .unwrap();
 
     add_host(&server);
-    let report = "<message to='localhost'><report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'>\
-                  <jid xmlns='urn:xmpp:jid:0'>alice@localhost</jid></report></message>";
-    super::run(&server, &["message", "stanza", "shop.example", report]);
 
     // Delete Dave while the server is down. That stores a pending update for his contact Carol,
     // which stays until she logs in.
@@ -269,8 +260,7 @@ async fn add_records(alice: &mut Client) {
     let requests = [
         "<vCard xmlns='vcard-temp'><NICKNAME>Alicia</NICKNAME><PHOTO><BINVAL>iVBORw0KGgo=</BINVAL></PHOTO></vCard>",
         "<query xmlns='jabber:iq:private'><note xmlns='urn:example'>private text</note></query>",
-        "<block xmlns='urn:xmpp:blocking'><item jid='spammer@remote.invalid'>\
-         <report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'/></item></block>",
+        "<block xmlns='urn:xmpp:blocking'><item jid='spammer@remote.invalid'/></block>",
         "<query xmlns='jabber:iq:privacy'><list name='quiet'><item action='deny' order='1'/></list></query>",
         "<enable xmlns='urn:xmpp:push:0' jid='push.invalid' node='phone'/>",
         "<prefs xmlns='urn:xmpp:mam:2' default='always'><never><jid>unarchived@localhost</jid></never></prefs>",

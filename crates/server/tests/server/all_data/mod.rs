@@ -2,6 +2,7 @@
 
 pub(crate) mod fixture;
 mod releases;
+mod reports;
 mod subscriptions;
 
 use std::collections::BTreeSet;
@@ -61,7 +62,7 @@ pub(crate) async fn contents(file: &Path) -> Vec<AccountBackup> {
 
 /// A stopped server into which `file` has been restored.
 async fn restored(file: &Path, store: &str) -> Server {
-    let mut server = Server::start(fixture::options(store)).await.unwrap();
+    let mut server = Server::start(reports::options(store)).await.unwrap();
     server.terminate().await.unwrap();
     fs::remove_dir_all(server.data()).unwrap();
     run(&server, &["backup", "restore", file.to_str().unwrap()]);
@@ -95,7 +96,7 @@ async fn add_block_list_copy(server: &Server) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_every_store() {
-    let (first, _alice) = fixture::start(fixture::options("")).await;
+    let (first, _alice) = reports::start("").await;
     let stopped = restored(&back_up(&first), "").await;
     add_block_list_copy(&stopped).await;
     let backup = back_up(&stopped);
@@ -117,9 +118,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
     for server in [&mut in_redis, &mut in_postgres, &mut embedded] {
         server.restart().await.unwrap();
         check_everything(server).await;
-        let reports = server.command(&["abuse", "reports"]).unwrap().stdout;
-        let reports = String::from_utf8_lossy(&reports);
-        assert!(reports.contains("spammer@") && reports.contains("alice@"));
+        reports::check(server).await;
     }
 }
 
@@ -149,7 +148,7 @@ async fn check_everything(server: &Server) {
 }
 
 async fn delete_alice(store: &str) {
-    let (server, mut alice) = fixture::start(fixture::options(store)).await;
+    let (server, mut alice) = reports::start(store).await;
     run(&server, &["user", "delete", "alice@localhost"]);
     while alice.element().await.is_ok() {}
     assert!(!fixture::has_upload(&server).await);
