@@ -27,7 +27,7 @@ struct BenchmarkCase {
     prepare: fn() -> Box<dyn FnMut()>,
 }
 
-const CASES: [BenchmarkCase; 24] = [
+const CASES: [BenchmarkCase; 26] = [
     case("scan: a message", || xml::scan(samples::MESSAGE)),
     case("scan: presence", || xml::scan(samples::PRESENCE)),
     case("scan: a request", || xml::scan(samples::REQUEST)),
@@ -53,6 +53,13 @@ const CASES: [BenchmarkCase; 24] = [
     case(
         "archive: ten messages of one read through two homes",
         || route::archived(10),
+    ),
+    case("archive: a message between contacts", || {
+        route::between_contacts(rookery_abuse::Preset::None)
+    }),
+    case(
+        "archive: a message between contacts of a public service",
+        || route::between_contacts(rookery_abuse::Preset::Public),
     ),
     case("archive: a message of each of 20 accounts", route::crowd),
     case("decide: presence for 20 contacts", route::presence),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, System, SystemRunner};
+use rookery_abuse::{AbuseConfig, HostAbuseConfig, Preset};
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
     AccountActors, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
@@ -247,6 +248,33 @@ pub(crate) fn messages(count: usize) -> Box<dyn FnMut()> {
 pub(crate) fn archived(count: usize) -> Box<dyn FnMut()> {
     exchange(RouterHarness::archiving(), count, |net| {
         net.forget([juliet(), romeo()]);
+    })
+}
+
+/// Benchmark: routes a message to a contact, and archives it for both.
+pub(crate) fn between_contacts(preset: Preset) -> Box<dyn FnMut()> {
+    let own = HostAbuseConfig {
+        preset: Some(preset),
+        ..HostAbuseConfig::default()
+    };
+    let abuse = Arc::new(AbuseConfig::default().policy(&own));
+    let mut net = RouterHarness::of(VirtualHost {
+        archive: true,
+        abuse,
+        ..host()
+    });
+    net.connect(account(0));
+    let sender = net.connect(juliet());
+    let message = read(samples::MESSAGE)
+        .with_from(sender.jid.clone())
+        .with_to(account(0));
+    // Warm up first: the presence stanzas caused by the sender's login may still be in flight.
+    for _ in 0..5 {
+        net.send(&sender, vec![message.clone()], 1);
+    }
+    Box::new(move || {
+        net.send(&sender, vec![message.clone()], 1);
+        net.forget([juliet(), account(0)]);
     })
 }
 

@@ -48,7 +48,7 @@ fn contacts(host: &Host<'_>, table: &mut Table, out: &mut Output) {
         let per_day = (count * 86_400 / seconds).clamp(1, 100_000);
         table.set("abuse.contacts.first_contacts", count);
         table.set("abuse.contacts.first_contacts_per_day", per_day);
-        out.note("mod_pres_counter: abuse.contacts.first_contacts also counts messages and invitations to strangers, and counts neither approvals nor incoming requests");
+        out.note("mod_pres_counter: abuse.contacts.first_contacts also counts messages and invitations to strangers, and counts neither approvals nor incoming requests. With the public preset, remove it and first_contacts_per_day");
     }
     let strangers = host.module("mod_block_strangers");
     if strangers.exists() && strangers.get("drop").flag() != Some(false) {
@@ -84,9 +84,24 @@ fn lists(host: &Host<'_>, out: &mut Output) {
         }
     }
     for (service, options) in antispam.get("rtbl_services").pairs() {
-        let node = options.get("spam_source_domains_node").text();
-        let node = node.unwrap_or("spam_source_domains");
-        add_list("node", format!("{service}/{node}"), "strangers", out);
+        for (option, default, scope) in [
+            (
+                "spam_source_domains_node",
+                "spam_source_domains",
+                "strangers",
+            ),
+            ("muc_bans_node", "muc_bans_sha256", "rooms"),
+        ] {
+            let node = options.get(option).text().unwrap_or(default);
+            if node != "none" {
+                add_list(
+                    "node",
+                    format!("{}/{node}", host.expand(&service)),
+                    scope,
+                    out,
+                );
+            }
+        }
     }
     let rooms = host.module("mod_muc_rtbl");
     if rooms.exists() {

@@ -98,6 +98,7 @@ fn defences_against_spam_are_translated() {
         modules: {mod_block_strangers: {allow_local_users: false, drop: false}} => host.0.abuse =
         modules: {mod_antispam: {spam_jids_file: /j}} => abuse.block_list = [{ file = /j, scope = [strangers] }]
         modules: {mod_antispam: {rtbl_services: [l.example]}} => abuse.block_list.0.node = l.example/spam_source_domains
+        modules: {mod_antispam: {rtbl_services: [{l.example: {spam_source_domains_node: none}}]}} => abuse.block_list.0.node = l.example/muc_bans_sha256
         modules: {mod_antispam: {spam_urls_file: /u}} => abuse.phrase_file = /u
         modules: {mod_muc_rtbl: {rtbl_server: l.example}} => abuse.block_list = [{ node = l.example/muc_bans_sha256, scope = [rooms] }]
         modules: {mod_muc: {min_presence_interval: 4}} => host.0.abuse.rooms.guest_burst = 80

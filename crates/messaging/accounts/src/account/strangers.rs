@@ -2,7 +2,7 @@
 
 use rookery_delivery::MessageFate;
 use rookery_extension::{FeatureAction, StrangerRefusal};
-use rookery_stanza::{Stanza, StanzaError};
+use rookery_stanza::{Stanza, StanzaError, StanzaType};
 
 use super::effect::AccountInputOutcome;
 use super::{Account, AccountExistence, AccountInputContext};
@@ -17,7 +17,12 @@ impl Account {
     ) -> Result<(), Box<StanzaError>> {
         if let Some(policy) = cx.env.features.stranger_policy() {
             let actions = policy.sent(stanza, &cx.env.hosts, self.view(cx))?;
+            let is_first_message =
+                !actions.is_empty() && matches!(stanza.kind, StanzaType::Message(_));
             self.remember_stranger(actions, cx, step);
+            if let Some(to) = stanza.to.as_ref().filter(|_| is_first_message) {
+                self.contacts().stop_holding(to, step);
+            }
         }
         Ok(())
     }

@@ -25,6 +25,7 @@ mod room_posts;
 mod service_data;
 mod sessions;
 mod signup;
+mod strangers;
 mod tokens;
 mod users;
 

@@ -120,7 +120,16 @@ impl EvidenceFinder {
         let mut items = stored.unwrap_or_default().roster.items.into_iter();
         let item = items.find(|it| it.jid.as_str() == from.as_str());
         let request = item.and_then(|it| Stanza::parse_trusted(it.pending_in?.into()).ok());
-        Ok(request.and_then(|it| copy(it.children().ok()?.iter().collect(), None)))
+        // The text of a `<held/>` is a message that waits with the request.
+        let unwrap = |it: Element| match it.name() {
+            "held" => Element::parse_str(&it.text()).unwrap_or(it),
+            _ => it,
+        };
+        let children = request
+            .and_then(|it| it.children().ok())
+            .unwrap_or_default();
+        let children: Vec<_> = children.into_iter().map(unwrap).collect();
+        Ok(copy(children.iter().collect(), None))
     }
 }
 

@@ -15,8 +15,11 @@ const DAY_MILLIS: u64 = 86_400_000;
 const MAX_WRITERS: usize = 256;
 /// At this many senders, a node forgets the half whose limits end first.
 pub(super) const MAX_SENDERS: usize = 65_536;
-/// A sender that two accounts refuse within this time writes in bulk.
+/// A sender that is refused for two accounts within this time writes in bulk.
 const BULK_WINDOW_MILLIS: u64 = 10_000;
+/// After this many more such refusals, even its contact requests without text are refused. A user who has forwarded a
+/// message to a few friends must be able to add them, as the error says.
+const MAX_BULK_REFUSALS: u32 = 9;
 /// How long a bulk sender's first contacts are refused.
 const BULK_PAUSE_MILLIS: u64 = 600_000;
 const FORMAT_VERSION: u8 = 1;
@@ -45,6 +48,8 @@ struct Sender {
     /// The hash of the account that last refused it, and the time.
     last_refusal: Option<(u64, u64)>,
     paused_until: u64,
+    /// The refusals that have started and extended the pause.
+    bulk_refusals: u32,
 }
 
 impl Bucket {
@@ -125,9 +130,17 @@ impl FirstContacts {
 
 impl SenderTable {
     /// Charges a sender for a first contact, and returns whether it had one left.
-    pub(super) fn admit(&mut self, from: &Jid, rules: &ContactRules, now: u64) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        from: &Jid,
+        has_text: bool,
+        rules: &ContactRules,
+        now: u64,
+    ) -> bool {
         let sender = self.entry(from);
-        sender.paused_until <= now && sender.bucket.take(1, rules, now)
+        let is_paused =
+            now < sender.paused_until && (has_text || sender.bulk_refusals >= MAX_BULK_REFUSALS);
+        !is_paused && sender.bucket.take(1, rules, now)
     }
 
     /// Notes that an account has refused a sender, and pauses one that writes in bulk.
@@ -135,6 +148,12 @@ impl SenderTable {
         let (sender, by) = (self.entry(from), hash(by));
         let last = sender.last_refusal.replace((by, now));
         if last.is_some_and(|(other, at)| other != by && now < at + BULK_WINDOW_MILLIS) {
+            let earlier = if now < sender.paused_until {
+                sender.bulk_refusals
+            } else {
+                0
+            };
+            sender.bulk_refusals = earlier.saturating_add(1);
             sender.paused_until = now + BULK_PAUSE_MILLIS;
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct Correspondents(BTreeMap<String, (u64, Relation)>);
 /// What an account has sent to a correspondent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
-    /// Only an IQ set, such as a pubsub subscription. A message to it would still be a first contact.
+    /// Only an IQ set, such as a pubsub subscription, or the presence that joins a room. A message to it would still be a first contact.
     Asked,
     /// A message, a contact request or an invitation.
     Contacted,

@@ -12,6 +12,7 @@ use super::{
     too_many_first_contacts, violation,
 };
 
+const GROUPCHAT: StanzaType = StanzaType::Message(MessageType::Groupchat);
 const ONLY_CONTACTS: &str = "this account only accepts messages from contacts";
 const ASK_FIRST: &str =
     "this account only accepts messages from contacts; add it as a contact first";
@@ -29,28 +30,56 @@ impl StrangerFilter {
         let is_on = has_limit
             || rules.strangers == Strangers::Refuse
             || hosts.spam_lists().version() != 0
-            || self.refuses_remote_strangers();
+            || stanza.kind != GROUPCHAT && self.refuses_remote_strangers();
         let Some(sender) = is_on
             .then(|| self.stranger(stanza, hosts, account))
             .flatten()
         else {
             return Ok(Vec::new());
         };
+        let is_groupchat = stanza.kind == GROUPCHAT;
         let is_request = stanza.kind == StanzaType::Presence(PresenceType::Subscribe);
         let is_message = matches!(stanza.kind, StanzaType::Message(_));
         let has_content = is_request || is_message && stanzas::has_content(stanza);
         let is_first = has_limit && has_content && !account.roster.has_request_from(&sender);
+        let has_text =
+            stanza.has("status", ns::CLIENT) || is_message && !stanzas::has_only_keys(stanza);
+        // A room would remove an occupant whose server bounces a groupchat message (XEP-0045 §8.2).
+        let refuse = |refusal| {
+            Err(if is_groupchat {
+                StrangerRefusal::Ignore
+            } else {
+                refusal
+            })
+        };
         if let Err(refusal) = self.screen(stanza, &sender, hosts, account) {
             if is_first {
                 (self.senders.lock()).refused(&sender, own, account.now);
             }
-            return Err(refusal);
+            if stanza
+                .from
+                .as_ref()
+                .is_some_and(|it| it.bare_str() != sender.bare_str())
+            {
+                stanzas::make_direct(stanza, sender);
+            }
+            return refuse(refusal);
         }
         if !is_first || FirstContacts::has_writer(&sender, account) {
             return Ok(Vec::new());
         }
-        if !self.senders.lock().admit(&sender, rules, account.now) {
-            return Err(StrangerRefusal::Bounce(too_many_first_contacts().into()));
+        if !self
+            .senders
+            .lock()
+            .admit(&sender, has_text, rules, account.now)
+        {
+            let mut error = too_many_first_contacts();
+            if is_request && has_text {
+                error = error.with_text(
+                    "you have contacted too many new addresses; try again later, or without a text",
+                );
+            }
+            return refuse(StrangerRefusal::Bounce(error.into()));
         }
         Ok(if is_message {
             FirstContacts::add_writer(&sender, account)
@@ -66,7 +95,9 @@ impl StrangerFilter {
         hosts: &VirtualHosts,
         account: AccountView<'_>,
     ) -> Option<Jid> {
-        let from = stanza.from.as_ref().filter(|it| !is_contact(it, account))?;
+        let is_known =
+            |it: &&Jid| is_contact(it, account) || account.sessions.sent_directed_presence_to(it);
+        let from = stanza.from.as_ref().filter(|it| !is_known(it))?;
         let (own, policy) = (
             account.jid.as_jid(),
             hosts.abuse_policy(account.jid.domain()),
@@ -79,7 +110,9 @@ impl StrangerFilter {
         let is_invitation = matches!(stanza.kind, StanzaType::Message(_)) && from.is_bare();
         let inviter = is_invitation.then(|| stanzas::inviter(stanza)).flatten();
         let sender = if is_local_service(from, hosts) {
-            inviter.filter(|it| !is_local_service(it, hosts) && !is_contact(it, account))?
+            // A room's owner can make anybody a member, so a mention needs a room that the user has been in.
+            let user = inviter.filter(|it| !is_local_service(it, hosts) && !is_known(&it));
+            user.or_else(|| stanzas::is_mention(stanza).then(|| from.clone()))?
         } else if inviter.is_some_and(|it| is_acquainted(&it)) && !is_local_account(from, hosts) {
             return None;
         } else {
@@ -91,22 +124,13 @@ impl StrangerFilter {
             hosts.get(domain.domain()).is_none()
                 && (account.roster.has_contact(&domain) || is_contact(&domain, account))
         };
-        let passes = account.sessions.sent_directed_presence_to(&sender)
-            || is_acquainted(&sender)
+        let passes = is_acquainted(&sender)
             || Jid::parse(sender.domain()).is_ok_and(is_gateway)
             || policy.exempts(&sender)
             || policy.exempts(own)
-            || self.is_open_address(own, hosts);
+            || self.is_open_address(own, hosts)
+            || self.is_staff_of(&sender, own, hosts);
         (!passes).then_some(sender)
-    }
-
-    /// Whether an address must hear from everybody: its host publishes it (XEP-0157), or it gets the users' reports.
-    pub(super) fn is_open_address(&self, jid: &Jid, hosts: &VirtualHosts) -> bool {
-        let is_it = |text: &str| Jid::parse(text).is_ok_and(|it| it.bare_str() == jid.bare_str());
-        let contacts = hosts.get(jid.domain()).map(|it| &it.contacts.addresses);
-        let uris = contacts.into_iter().flat_map(|it| it.values()).flatten();
-        let mut published = uris.filter_map(|it| it.strip_prefix("xmpp:")?.split('?').next());
-        published.any(is_it) || (self.settings.get().reports.forward_to.iter()).any(|it| is_it(it))
     }
 
     /// Applies the block lists, the phrases and the refusal of strangers.
@@ -147,8 +171,9 @@ impl StrangerFilter {
                 stanzas::remove_text(stanza);
             }
             (StanzaType::Presence(_), _) if refuses || spam.is_some() => {
-                stanza.retain(|it| !it.is("status", ns::CLIENT));
+                stanzas::remove_status(stanza);
             }
+            (StanzaType::Message(_), _) if refuses && stanzas::has_only_keys(stanza) => {}
             (StanzaType::Message(_), _) if refuses && !stanzas::has_content(stanza) => {
                 return Err(StrangerRefusal::Ignore);
             }
@@ -159,7 +184,9 @@ impl StrangerFilter {
                 return Err(StrangerRefusal::Hold(violation(ASK_FIRST).into()));
             }
             (StanzaType::Message(_), _)
-                if self.refuses_remote_strangers() && !hosts.is_local_domain(sender.domain()) =>
+                if stanza.kind != GROUPCHAT
+                    && self.refuses_remote_strangers()
+                    && !hosts.is_local_domain(sender.domain()) =>
             {
                 return bounce(ONLY_CONTACTS);
             }

@@ -11,6 +11,7 @@ mod tests;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_auth::AccountManager;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, SessionEventHandler,
     StrangerPolicy, StrangerRefusal, VirtualHosts,
@@ -56,6 +57,7 @@ pub enum StrangerMessagePolicy {
 #[derive(Clone, Debug)]
 pub(crate) struct StrangerFilter {
     settings: ReloadableSettings<FeaturesConfig>,
+    accounts: AccountManager,
     senders: Arc<Mutex<SenderTable>>,
     refused: Counter,
     limited: Counter,
@@ -68,6 +70,7 @@ impl StrangerFilter {
     ) -> Self {
         Self {
             settings: settings.clone(),
+            accounts: parts.accounts.clone(),
             senders: Arc::default(),
             refused: parts.metrics.counter(
                 "strangers_messages_refused_total",
@@ -78,6 +81,22 @@ impl StrangerFilter {
                 "Stanzas of local accounts that were refused by `abuse.contacts.first_contacts` or a block list.",
             ),
         }
+    }
+
+    /// Whether an address must hear from everybody: its host publishes it (XEP-0157), or it gets the users' reports.
+    fn is_open_address(&self, jid: &Jid, hosts: &VirtualHosts) -> bool {
+        let is_it = |text: &str| Jid::parse(text).is_ok_and(|it| it.bare_str() == jid.bare_str());
+        let contacts = hosts.get(jid.domain()).map(|it| &it.contacts.addresses);
+        let uris = contacts.into_iter().flat_map(|it| it.values()).flatten();
+        let mut published = uris.filter_map(|it| it.strip_prefix("xmpp:")?.split('?').next());
+        published.any(is_it) || (self.settings.get().reports.forward_to.iter()).any(|it| is_it(it))
+    }
+
+    /// Whether `sender` speaks for the host of `user`, as an administrator or from an open address.
+    fn is_staff_of(&self, sender: &Jid, user: &Jid, hosts: &VirtualHosts) -> bool {
+        sender.domain() == user.domain()
+            && (self.accounts.is_administrator(&sender.bare())
+                || self.is_open_address(sender, hosts))
     }
 
     fn refuses_remote_strangers(&self) -> bool {
@@ -119,7 +138,13 @@ impl StrangerPolicy for StrangerFilter {
         hosts: &VirtualHosts,
         account: AccountView<'_>,
     ) -> Result<Vec<FeatureAction>, Box<StanzaError>> {
-        let is_checked = is_personal(stanza) || stanza.kind == StanzaType::Iq(IqType::Set);
+        let is_checked = match stanza.kind {
+            StanzaType::Message(MessageType::Groupchat) => {
+                stanza.to.as_ref().is_some_and(Jid::is_full)
+            }
+            StanzaType::Iq(kind) => kind == IqType::Set,
+            kind => !kind.is_error(),
+        };
         match &stanza.to {
             Some(to) if is_checked => self
                 .check_sent(stanza, to, hosts, account)
@@ -134,21 +159,11 @@ impl StrangerPolicy for StrangerFilter {
         hosts: &VirtualHosts,
         account: AccountView<'_>,
     ) -> Result<Vec<FeatureAction>, StrangerRefusal> {
-        if !is_personal(stanza) {
+        if stanza.is_error() || matches!(stanza.kind, StanzaType::Iq(_)) {
             return Ok(Vec::new());
         }
         self.check_received(stanza, hosts, account)
             .inspect_err(|_| self.refused.increment())
-    }
-}
-
-/// Whether a stanza is presence, or a message that is no error and belongs to no group chat. A room would remove an
-/// occupant whose server bounces a groupchat message (XEP-0045 §8.2).
-fn is_personal(stanza: &Stanza) -> bool {
-    match stanza.kind {
-        StanzaType::Message(kind) => !matches!(kind, MessageType::Groupchat | MessageType::Error),
-        StanzaType::Presence(_) => !stanza.is_error(),
-        StanzaType::Iq(_) => false,
     }
 }
 

@@ -12,6 +12,8 @@ use super::{
     StrangerFilter, is_contact, is_local_service, stanzas, too_many_first_contacts, violation,
 };
 
+const MUC: &str = "http://jabber.org/protocol/muc";
+
 impl StrangerFilter {
     pub(super) fn check_sent(
         &self,
@@ -28,7 +30,21 @@ impl StrangerFilter {
         let is_covered = |jid: &Jid| {
             covers_local || !hosts.is_local_domain(jid.domain()) && self.refuses_remote_strangers()
         };
-        let invitees = stanzas::invitees(stanza);
+        let mut invitees = stanzas::invitees(stanza);
+        if covers_local && stanza.is_request() {
+            let subscribers = stanzas::subscribers(stanza);
+            // What a subscription brings comes from the service, so its recipient could not tell it from wanted messages.
+            let needs_consent = |jid: &Jid| {
+                hosts.abuse_policy(jid.domain()).contacts.strangers == Strangers::Refuse
+                    && !is_contact(jid, account)
+                    && !hosts.abuse_policy(jid.domain()).exempts(own)
+                    && !self.is_staff_of(own, jid, hosts)
+            };
+            if subscribers.iter().any(needs_consent) {
+                return Err(violation("you can subscribe only your contacts").into());
+            }
+            invitees.extend(subscribers);
+        }
         if invitees.is_empty() && !is_covered(to) {
             return Ok(Vec::new());
         }
@@ -43,18 +59,17 @@ impl StrangerFilter {
             return Ok(Vec::new());
         }
         let invited = invitees.iter().map(|it| (it, Relation::Contacted));
-        let new: BTreeMap<_, _> = (relation(stanza)
-            .map(|it| (to, it))
-            .into_iter()
-            .chain(invited))
-        .filter(|(jid, relation)| {
+        let direct = relation(stanza).map(|it| (to, it));
+        // Of this server's services, only the rooms that the user joins are remembered.
+        let is_join = matches!(stanza.kind, StanzaType::Presence(_)) && stanza.has("x", MUC);
+        let is_new = |(jid, relation): &(&Jid, Relation)| {
             is_covered(jid)
+                && (!is_local_service(jid, hosts) || is_join && *relation == Relation::Asked)
                 && Correspondents::relation(jid, account) < Some(*relation)
-                && !is_local_service(jid, hosts)
                 && !is_contact(jid, account)
-        })
-        .map(|(jid, relation)| (jid.bare(), relation))
-        .collect();
+        };
+        let new = direct.into_iter().chain(invited).filter(is_new);
+        let new: BTreeMap<_, _> = new.map(|(jid, relation)| (jid.bare(), relation)).collect();
         if new.is_empty() {
             return Ok(Vec::new());
         }
@@ -63,6 +78,7 @@ impl StrangerFilter {
                 || FirstContacts::has_writer(jid, account)
                 || policy.exempts(jid)
                 || self.is_open_address(jid, hosts)
+                || self.is_staff_of(own, jid, hosts)
         };
         let charged = new
             .iter()
@@ -83,13 +99,17 @@ impl StrangerFilter {
 
 /// What a stanza makes of its recipient. `None` for those that clients send by themselves, even to strangers.
 fn relation(stanza: &Stanza) -> Option<Relation> {
+    let is_to_full = stanza.to.as_ref().is_some_and(Jid::is_full);
     let is_contacted = match stanza.kind {
         StanzaType::Iq(_) => return Some(Relation::Asked),
         StanzaType::Message(_) => stanzas::has_content(stanza),
         StanzaType::Presence(PresenceType::Subscribe) => true,
-        // Presence to a full JID joins a room.
+        StanzaType::Presence(PresenceType::Available) if is_to_full && stanza.has("x", MUC) => {
+            return Some(Relation::Asked);
+        }
+        // A status to a full JID is an occupant's, for its room.
         StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable) => {
-            stanza.has("status", ns::CLIENT) && stanza.to.as_ref().is_some_and(Jid::is_bare)
+            !is_to_full && stanza.has("status", ns::CLIENT)
         }
         StanzaType::Presence(_) => false,
     };

@@ -139,6 +139,8 @@ fn every_kind_of_first_contact_is_charged_once_also_after_a_reload() {
         format!(
             "<message to='TO'><body>x</body><x xmlns='{MUC}#user'><invite to='juliet@montague.lit'/></x></message>"
         ),
+        "<message to='TO/a' type='groupchat'><body>x</body></message>".to_owned(),
+        format!("<message to='{ROOM}'><x xmlns='{MUC}#user'><decline to='TO'/></x></message>"),
         "<presence to='TO' type='subscribe'/>".to_owned(),
         "<presence to='TO'><status>x</status></presence>".to_owned(),
         format!("<message to='{ROOM}'><x xmlns='{MUC}#user'><invite to='TO'/></x></message>"),
@@ -221,7 +223,7 @@ fn the_oldest_correspondent_is_evicted_at_the_limit() {
 }
 
 #[test]
-fn only_the_preset_refuses_local_strangers_and_neither_refuses_rooms_or_errors() {
+fn only_the_preset_refuses_local_strangers_and_rooms_that_the_user_has_not_joined() {
     for (juliet, hears_local) in [
         (Juliet::refusing_remote(), true),
         (Juliet::public(|_| {}), false),
@@ -230,13 +232,73 @@ fn only_the_preset_refuses_local_strangers_and_neither_refuses_rooms_or_errors()
         assert_eq!(juliet.hears("romeo@montague.lit/x"), hears_local);
         assert_eq!(juliet.is_invited(ROOM, "romeo@montague.lit/x"), hears_local);
         assert!(juliet.hears("montague.lit") && juliet.hears(&format!("{ROOM}/nick")));
-        for kind in ["groupchat", "error"] {
-            let message = format!(
+        let from_room = |kind: &str| {
+            juliet.receives(&format!(
                 "<message from='orchard@rooms.capulet.lit/x' type='{kind}'><body>x</body></message>"
-            );
-            assert!(juliet.receives(&message).is_ok());
-        }
+            ))
+        };
+        assert!(from_room("error").is_ok());
+        assert_eq!(
+            from_room("groupchat").err(),
+            (!hears_local).then_some(StrangerRefusal::Ignore)
+        );
+        juliet.sends(&format!(
+            "<presence to='orchard@rooms.capulet.lit/me'><x xmlns='{MUC}'/></presence>"
+        ));
+        assert!(from_room("groupchat").is_ok());
     }
+}
+
+#[test]
+fn a_local_service_carries_no_strangers_text() {
+    let juliet = Juliet::public(|_| {});
+    let decline = format!(
+        "<message from='{ROOM}'><x xmlns='{MUC}#user'><decline from='romeo@montague.lit'/></x></message>"
+    );
+    let mention = format!("<message from='{ROOM}'><mentions xmlns='urn:xmpp:mmn:0'/></message>");
+    assert!(juliet.receives(&decline).is_err() && juliet.receives(&mention).is_err());
+    juliet.sends(&format!(
+        "<presence to='{ROOM}/me'><x xmlns='{MUC}'/></presence>"
+    ));
+    assert!(juliet.receives(&decline).is_err() && juliet.receives(&mention).is_ok());
+    juliet.writes_to("romeo@montague.lit");
+    assert!(juliet.receives(&decline).is_ok());
+    for payload in [
+        "<subscribe xmlns='urn:xmpp:mucsub:0' nick='a' jid='JID'/>",
+        "<pubsub xmlns='http://jabber.org/protocol/pubsub#owner'><subscriptions node='a'>\
+         <subscription jid='JID' subscription='subscribed'/></subscriptions></pubsub>",
+    ] {
+        let subscribes = |jid| {
+            juliet.sends(&format!(
+                "<iq to='{ROOM}' type='set' id='1'>{}</iq>",
+                payload.replace("JID", jid)
+            ))
+        };
+        assert!(
+            subscribes("juliet@montague.lit")
+                && !subscribes("romeo@montague.lit")
+                && !subscribes("a@capulet.lit")
+        );
+    }
+}
+
+#[test]
+fn an_omemo_message_without_text_passes_by_xep0384_s6() {
+    let juliet = Juliet::public(|_| {});
+    let passes = |inside: &str, beside: &str| {
+        let encrypted = format!(
+            "<encrypted xmlns='eu.siacs.conversations.axolotl'><header sid='1'/>{inside}</encrypted>"
+        );
+        let store = "<store xmlns='urn:xmpp:hints'/>";
+        juliet
+            .receives(&format!(
+                "<message from='a@capulet.lit/x' type='chat'>{encrypted}{store}{beside}</message>"
+            ))
+            .is_ok()
+    };
+    assert!(
+        passes("", "") && !passes("<payload>AA==</payload>", "") && !passes("", "<body>x</body>")
+    );
 }
 
 #[test]
@@ -276,6 +338,20 @@ fn a_published_address_hears_everybody_by_xep0157() {
             .insert(ContactAddressKind::Abuse, addresses);
     });
     assert!(juliet.hears("operator@capulet.lit"));
+    let public = AbuseConfig {
+        preset: Some(Preset::Public),
+        ..AbuseConfig::default()
+    };
+    let user = Juliet::new(&features, &public, |host| {
+        let addresses = vec![
+            "xmpp:desk@montague.lit".to_owned(),
+            "xmpp:desk@capulet.lit".to_owned(),
+        ];
+        host.contacts
+            .addresses
+            .insert(ContactAddressKind::Abuse, addresses);
+    });
+    assert!(user.hears("desk@montague.lit/x") && !user.hears("desk@capulet.lit/x"));
     features.reports.forward_to = vec!["juliet@montague.lit".to_owned()];
     assert!(Juliet::new(&features, &AbuseConfig::default(), |_| {}).hears("reporter@capulet.lit"));
 }
@@ -295,6 +371,7 @@ fn the_preset_takes_the_text_from_requests_and_presence() {
         "{kept}"
     );
     assert_eq!(request(&nick(&"advert".repeat(10))).unwrap(), "");
+    assert_eq!(request(&nick("t.me/advert")).unwrap(), "");
     assert!(
         request(&nick("WWW.advert.example")).is_err()
             && request("<status>https://advert.example</status>").is_err()
@@ -321,20 +398,26 @@ fn a_bulk_sender_is_paused_but_not_one_who_insists_or_writes_slowly() {
         table.refused(&jid("insistent"), &jid("juliet"), 0);
         table.refused(&jid("slow"), &other, number * 10_000);
     }
+    for number in 0..10 {
+        table.refused(&jid("wave"), &jid(&number.to_string()), 0);
+    }
+    assert!(
+        table.admit(&jid("bulk"), false, &rules, 0) && !table.admit(&jid("wave"), false, &rules, 0)
+    );
     let mut admitted = |name, now| {
         (0..100)
-            .filter(|_| table.admit(&jid(name), &rules, now))
+            .filter(|_| table.admit(&jid(name), true, &rules, now))
             .count()
     };
     assert_eq!(
         ["bulk", "insistent", "slow"].map(|it| admitted(it, 30_000)),
         [0, 40, 40]
     );
-    assert_eq!(admitted("bulk", 600_000), 40);
+    assert_eq!(admitted("bulk", 600_000), 39);
     for number in 0..=MAX_SENDERS {
-        table.admit(&jid(&number.to_string()), &rules, 600_000);
+        table.admit(&jid(&number.to_string()), true, &rules, 600_000);
     }
-    assert!(table.len() <= MAX_SENDERS && !table.admit(&jid("bulk"), &rules, 600_000));
+    assert!(table.len() <= MAX_SENDERS && !table.admit(&jid("bulk"), true, &rules, 600_000));
 }
 
 #[test]

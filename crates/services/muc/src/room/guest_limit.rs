@@ -14,6 +14,12 @@ const MAX_DEBT: u64 = 30_000_000;
 /// The reserve holds the burst divided by this.
 const RESERVE_DIVISOR: u64 = 5;
 
+/// One guest's own bucket has the same size, and refills this many times slower.
+const GUESTS_PER_LIMIT: u64 = 5;
+
+/// Maximum guests whose own buckets are kept.
+const MAX_GUESTS: usize = 4096;
+
 /// This many signals cost as much as one message. Each occupant may answer each message with several.
 const SIGNALS_PER_MESSAGE: u64 = 100;
 
@@ -35,6 +41,8 @@ pub(super) enum GuestEvent {
 pub(super) struct GuestLimit {
     shared: Bucket,
     reserve: Bucket,
+    /// What these refuse does not count against `shared`, so that one guest cannot close the room.
+    guests: HashMap<BareJid, Bucket>,
     /// Each earlier guest's use of the reserve during the current flood.
     shares: HashMap<BareJid, Bucket>,
     /// When `shared` was last full.
@@ -66,6 +74,16 @@ impl GuestLimit {
             GuestEvent::Signal => unit / SIGNALS_PER_MESSAGE,
             GuestEvent::Messages(count) => unit * count,
         };
+        if self.guests.len() >= MAX_GUESTS {
+            self.guests.retain(|_, it| it.full_at > now);
+            if self.guests.len() > MAX_GUESTS / 2 {
+                self.guests.clear();
+            }
+        }
+        let own = self.guests.entry(guest.clone()).or_default();
+        if !own.take(GUESTS_PER_LIMIT * cost, GUESTS_PER_LIMIT * size, now) {
+            return false;
+        }
         if self.shared.full_at <= now {
             (self.calm_at, self.shares) = (now, HashMap::new());
         }
@@ -107,7 +125,9 @@ mod tests {
             preset: Some(Preset::Public),
             ..AbuseConfig::default()
         };
-        let rules = config.policy(&config).rooms;
+        let rules = config
+            .policy(&rookery_abuse::HostAbuseConfig::default())
+            .rooms;
         let (mut limit, mut joined) = (GuestLimit::default(), HashMap::new());
         events.sort_by_key(|it| it.0);
         events.retain(|&(now, guest, event)| {
@@ -183,6 +203,20 @@ mod tests {
         let passed = play(joins.into_iter().chain(spam).chain(talk).collect());
         let of = |guest| passed.iter().filter(|it| it.1 == guest).count();
         assert!(of(0) <= 125 && of(1) == 31, "{} {}", of(0), of(1));
+    }
+
+    #[test]
+    fn one_guest_neither_floods_on_nor_closes_the_room() {
+        for gap in [1, 125] {
+            let spam = (0..60_000 / gap).map(|it| (2000 + it * gap, 0, MESSAGE));
+            let joins = [(1000, 0), (5000, 1)].map(|(now, it)| (now, it, GuestEvent::Presence));
+            let passed = play(spam.chain(joins).collect());
+            assert!(
+                passed.len() < 120 && passed.iter().any(|it| it.1 == 1),
+                "{}",
+                passed.len()
+            );
+        }
     }
 
     #[test]

@@ -76,7 +76,7 @@ impl Fixture {
         let (lists, port) = (Arc::<FakeLists>::default(), SpamLists::default());
         port.set(Arc::<FakeLists>::clone(&lists));
         let host = VirtualHost {
-            abuse: Arc::new(abuse.policy(&abuse)),
+            abuse: Arc::new(abuse.policy(&rookery_abuse::HostAbuseConfig::default())),
             ..VirtualHost::new(BareJid::parse("example.org").unwrap())
         };
         let hosts = VirtualHosts::new([host]).with_abuse(AbusePolicy::default(), port);

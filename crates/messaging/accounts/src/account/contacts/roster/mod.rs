@@ -234,6 +234,9 @@ impl AccountRoster {
         if let Some(version) = version {
             item.changed = version;
         }
+        if item.listed {
+            super::subscription::remove_held(&mut item);
+        }
         let version = version.unwrap_or(self.version);
         self.update(account, version, RosterWrite::Put(item))
     }

@@ -1,12 +1,12 @@
-//! Keeps a stranger's messages inside its stored subscription request, and releases them when the user approves it.
+//! Keeps a stranger's messages inside its stored subscription request, and releases them when the user approves it, adds
+//! the sender to the roster, or writes to it.
 //!
 //! Whatever ends the request, such as a denial, an eviction or the deletion of its sender, thus also ends the messages.
 
-use rookery_stanza::{Condition, MessageType, Stanza, StanzaError, StanzaType, ns};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::{RosterItem, RosterUpdate, RosterWrite};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
-use super::received::MAX_REQUEST_BYTES;
 use super::state::RosterSubscriptionState;
 use crate::account::contacts::ContactHandler;
 use crate::account::effect::{
@@ -19,6 +19,9 @@ use crate::labels::RoutingOutcome;
 
 /// The namespace of `<held at='MILLISECONDS'/>`, whose text is a message's XML.
 const NAMESPACE: &str = "urn:rookery:held:0";
+
+/// Maximum size of a request with its messages.
+const MAX_BYTES: usize = 16 * 1024;
 
 impl ContactHandler<'_> {
     /// Adds a message to the request of its sender. Bounces it with `error` if there is none, or that is full.
@@ -43,7 +46,7 @@ impl ContactHandler<'_> {
         let element = element.with_text(xml);
         let is_readable = parse(&element).is_some();
         request.append(element);
-        if !is_readable || request.size() > MAX_REQUEST_BYTES {
+        if !is_readable || request.size() > MAX_BYTES {
             let error = error.with_text("wait until your contact request is approved");
             return step.next_effects().bounce(message, error);
         }
@@ -57,14 +60,30 @@ impl ContactHandler<'_> {
         step.write(write.or_bounce(message, Condition::ServiceUnavailable));
     }
 
-    /// Receives the messages in the requests that an update approves.
+    /// Takes the messages out of the request of a contact that the user writes to.
+    pub(in crate::account) fn stop_holding(&self, contact: &Jid, step: &mut AccountInputOutcome) {
+        if let Some(mut item) = self.state.roster.get(&contact.bare())
+            && remove_held(&mut item)
+        {
+            let update = Box::new(self.state.roster.put(self.jid, item, None));
+            step.write(StoreOperationWithEffects::new(
+                AccountStoreOperation::Roster(update),
+            ));
+        }
+    }
+
+    /// Receives the messages that an update takes out of their requests, unless it ends those without an approval.
     pub(in crate::account::contacts) fn release_held(
         &self,
         update: &RosterUpdate,
         out: &mut AccountEffects,
     ) {
+        let is_released = |item: &RosterItem| match stored_request(item) {
+            Some(request) => !request.has("held", NAMESPACE),
+            None => RosterSubscriptionState::of(Some(item)).has_from(),
+        };
         let approved = update.writes.iter().filter_map(|write| match write {
-            RosterWrite::Put(item) if RosterSubscriptionState::of(Some(item)).has_from() => Some((
+            RosterWrite::Put(item) if is_released(item) => Some((
                 &item.jid,
                 stored_request(&self.state.roster.get(&item.jid)?)?,
             )),
@@ -107,6 +126,13 @@ pub(in crate::account::contacts) fn without_held(mut request: Stanza) -> Stanza 
         request.retain(|it| it.namespace() != NAMESPACE);
     }
     request
+}
+
+/// Removes the held messages from an item's request, and returns whether it had any.
+pub(in crate::account::contacts) fn remove_held(item: &mut RosterItem) -> bool {
+    let request = stored_request(item).filter(|it| it.has("held", NAMESPACE));
+    let rest = request.map(|it| durable::write(&without_held(it)));
+    rest.map(|it| item.pending_in = Some(it)).is_some()
 }
 
 fn stored_request(item: &RosterItem) -> Option<Stanza> {

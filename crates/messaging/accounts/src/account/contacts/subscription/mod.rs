@@ -12,7 +12,7 @@ mod tests;
 
 use rookery_stanza::PresenceType;
 
-pub(super) use held::without_held;
+pub(super) use held::{remove_held, without_held};
 use rookery_storage::RosterItem;
 
 pub use removed::removal_notice;

@@ -19,7 +19,7 @@ use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
-pub(super) const MAX_REQUEST_BYTES: usize = 8 * 1024;
+const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
 /// The namespace of `<shared/>`, which marks an approval that lasts only as long as a shared group.
 const SHARED_GROUPS: &str = "urn:rookery:shared-groups:0";
