@@ -96,7 +96,7 @@ fn lists(host: &Host<'_>, out: &mut Output) {
             if node != "none" {
                 add_list(
                     "node",
-                    format!("{}/{node}", host.expand(&service)),
+                    format!("{}/{node}", host.expand(service)),
                     scope,
                     out,
                 );

@@ -2,7 +2,7 @@
 
 use rookery_abuse::{ListScope, Strangers};
 use rookery_extension::{AccountView, FeatureAction, StrangerRefusal, VirtualHosts};
-use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType, ns};
+use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::Subscription;
 
 use super::allowance::FirstContacts;
@@ -73,12 +73,7 @@ impl StrangerFilter {
             .lock()
             .admit(&sender, has_text, rules, account.now)
         {
-            let mut error = too_many_first_contacts();
-            if is_request && has_text {
-                error = error.with_text(
-                    "you have contacted too many new addresses; try again later, or without a text",
-                );
-            }
+            let error = limit_error(is_request && has_text);
             return refuse(StrangerRefusal::Bounce(error.into()));
         }
         Ok(if is_message {
@@ -194,4 +189,14 @@ impl StrangerFilter {
         }
         Ok(())
     }
+}
+
+fn limit_error(is_request_with_text: bool) -> StanzaError {
+    let error = too_many_first_contacts();
+    if is_request_with_text {
+        return error.with_text(
+            "you have contacted too many new addresses; try again later, or without a text",
+        );
+    }
+    error
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rookery_abuse::{ListScope, Strangers};
 use rookery_extension::{AccountView, FeatureAction, VirtualHosts};
-use rookery_stanza::{Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
 
 use super::allowance::FirstContacts;
 use super::correspondents::{Correspondents, Relation};
@@ -23,8 +23,10 @@ impl StrangerFilter {
         account: AccountView<'_>,
     ) -> Result<Vec<FeatureAction>, Box<StanzaError>> {
         let (own, lists) = (account.jid.as_jid(), hosts.spam_lists());
-        let policy = hosts.abuse_policy(own.domain());
-        let (rules, has_lists) = (&policy.contacts, lists.version() != 0);
+        let (rules, has_lists) = (
+            &hosts.abuse_policy(own.domain()).contacts,
+            lists.version() != 0,
+        );
         let covers_local =
             rules.first_contacts > 0 || rules.strangers == Strangers::Refuse || has_lists;
         let is_covered = |jid: &Jid| {
@@ -32,18 +34,7 @@ impl StrangerFilter {
         };
         let mut invitees = stanzas::invitees(stanza);
         if covers_local && stanza.is_request() {
-            let subscribers = stanzas::subscribers(stanza);
-            // What a subscription brings comes from the service, so its recipient could not tell it from wanted messages.
-            let needs_consent = |jid: &Jid| {
-                hosts.abuse_policy(jid.domain()).contacts.strangers == Strangers::Refuse
-                    && !is_contact(jid, account)
-                    && !hosts.abuse_policy(jid.domain()).exempts(own)
-                    && !self.is_staff_of(own, jid, hosts)
-            };
-            if subscribers.iter().any(needs_consent) {
-                return Err(violation("you can subscribe only your contacts").into());
-            }
-            invitees.extend(subscribers);
+            invitees.extend(self.subscribers(stanza, hosts, account)?);
         }
         if invitees.is_empty() && !is_covered(to) {
             return Ok(Vec::new());
@@ -73,6 +64,26 @@ impl StrangerFilter {
         if new.is_empty() {
             return Ok(Vec::new());
         }
+        let mut actions = self.charge(&new, hosts, account)?;
+        actions.extend(Correspondents::add(
+            new.into_iter().collect(),
+            hosts,
+            account,
+        ));
+        Ok(actions)
+    }
+
+    /// Charges the account for those of its new correspondents that have not made the first contact themselves.
+    fn charge(
+        &self,
+        new: &BTreeMap<BareJid, Relation>,
+        hosts: &VirtualHosts,
+        account: AccountView<'_>,
+    ) -> Result<Vec<FeatureAction>, Box<StanzaError>> {
+        let (own, policy) = (
+            account.jid.as_jid(),
+            hosts.abuse_policy(account.jid.domain()),
+        );
         let is_free = |jid: &Jid| {
             account.roster.has_request_from(jid)
                 || FirstContacts::has_writer(jid, account)
@@ -83,17 +94,34 @@ impl StrangerFilter {
         let charged = new
             .iter()
             .filter(|(jid, it)| **it == Relation::Contacted && !is_free(jid.as_jid()));
-        let (count, mut actions) = (charged.count(), Vec::new());
-        if count > 0 && rules.first_contacts > 0 && !policy.exempts(own) {
-            actions =
-                FirstContacts::charge(count, rules, account).ok_or_else(too_many_first_contacts)?;
+        let count = charged.count();
+        if count == 0 || policy.contacts.first_contacts == 0 || policy.exempts(own) {
+            return Ok(Vec::new());
         }
-        actions.extend(Correspondents::add(
-            new.into_iter().collect(),
-            hosts,
-            account,
-        ));
-        Ok(actions)
+        FirstContacts::charge(count, &policy.contacts, account)
+            .ok_or_else(|| too_many_first_contacts().into())
+    }
+
+    /// The users whom a request subscribes to a service. They could not tell its messages from wanted ones, so those who
+    /// refuse strangers must be contacts.
+    fn subscribers(
+        &self,
+        request: &Stanza,
+        hosts: &VirtualHosts,
+        account: AccountView<'_>,
+    ) -> Result<Vec<Jid>, Box<StanzaError>> {
+        let (own, subscribers) = (account.jid.as_jid(), stanzas::subscribers(request));
+        let refuses = |jid: &Jid| {
+            let policy = hosts.abuse_policy(jid.domain());
+            policy.contacts.strangers == Strangers::Refuse
+                && !is_contact(jid, account)
+                && !policy.exempts(own)
+                && !self.is_staff_of(own, jid, hosts)
+        };
+        if subscribers.iter().any(refuses) {
+            return Err(violation("you can subscribe only your contacts").into());
+        }
+        Ok(subscribers)
     }
 }
 
