@@ -173,7 +173,9 @@ class Wave(unittest.TestCase):
         arrived = spam_in(it for user in [*ordinary, absent] for it in user.inbox)
         print(f"{len(arrived)} of {sent} spam stanzas arrived", file=sys.stderr)
         self.assertLessEqual(len(arrived), sent * 0.05)
-        outside_rooms = (it for user in [*users, absent] for it in user.inbox if "conference.cap" not in it.get("from", ""))
+        outside_rooms = (
+            it for user in [*users, absent] for it in user.inbox if "conference.cap" not in it.get("from", "")
+        )
         self.assertEqual([text(it) for it in outside_rooms if "advert" in "".join(it.itertext())], [])
         absent.close()
 
@@ -184,7 +186,6 @@ class Wave(unittest.TestCase):
         """Sends the wave in turns of one stanza from each spammer, and returns its size."""
         waves = [(it, wave_of(it.full_jid, number)) for number, it in enumerate(spammers)]
         waves += [(self.component, wave_of(it, number)) for number, it in enumerate(REMOTE_SPAMMERS)]
-        
 
         def flood() -> None:
             for turn in range(len(waves[0][1])):
@@ -211,14 +212,18 @@ class Wave(unittest.TestCase):
             guest.join(LIVELY, guest.user)
         for adder in (newcomer, romeo):
             for user in users[:NEW_CONTACTS]:
-                adder.send(f"<presence to='{user.jid}' type='subscribe'><status>Hello, please add me</status></presence>")
+                adder.send(
+                    f"<presence to='{user.jid}' type='subscribe'><status>Hello, please add me</status></presence>"
+                )
                 adder.message(user.jid, f"this is {adder.user}")
         for number, user in enumerate(users):
             # Clients either invite, or rely on the invitation that comes with a membership (XEP-0045 §9.5).
             if number % 2:
                 organiser.send(f"<message to='{PARTY}'><x xmlns='{MUC}#user'><invite to='{user.jid}'/></x></message>")
             else:
-                organiser.set(f"<query xmlns='{MUC}#admin'><item jid='{user.jid}' affiliation='member'/></query>", PARTY)
+                organiser.set(
+                    f"<query xmlns='{MUC}#admin'><item jid='{user.jid}' affiliation='member'/></query>", PARTY
+                )
         for number, user in enumerate(users):
             user.receive("message", PARTY, "invite")
             user.join(PARTY, user.user)
@@ -262,7 +267,7 @@ class Wave(unittest.TestCase):
             guest.inbox.clear()
             guest.send(f"<presence to='{LIVELY}/{guest.user}'><x xmlns='{MUC}'/></presence>")
         for guest in guests:
-            guest.take(lambda it: name(it) == "message" and it.find("{*}subject") is not None or it.get("type") == "error")
+            guest.take(lambda it: it.find("{*}subject") is not None or it.get("type") == "error")
             guest.message(LIVELY, f"{guest.user} is back", kind="groupchat")
             organiser.receive("message", f"{guest.user} is back")
         self.assertEqual([error for guest in guests for error in guest.errors()], [])

@@ -140,7 +140,7 @@ async fn held_messages_are_evidence_and_end_with_their_sender() {
             .contains("policy-violation")
     );
     let approval = "<presence to='paris@localhost' type='subscribed'/>";
-    assert!(!send(&mut client, approval).await.contains("first"));
+    assert!(!send(&mut client, approval).await.contains("&lt;paris"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
