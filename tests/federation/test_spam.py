@@ -16,7 +16,7 @@ from pykit.client import MUC, Client, form
 from pykit.postgres import Postgres
 from pykit.processes import is_listening, wait_for
 from pykit.rookery import Cluster
-from pykit.stream import Stream, name, text
+from pykit.stream import Stream, text
 from stage import LOOPBACK, PASSWORD, Rookery, Wire, begin
 
 HOST, OTHER, SPAM = "capulet.example", "montague.example", "conference.spam.example"
