@@ -64,7 +64,8 @@ def wave_of(sender: str, number: int) -> list[str]:
     link = " https://advert.example" if number % 2 else ""
     stanzas = [("presence", f"to='{FLOODED}/{nick}'", f"<x xmlns='{MUC}'/><status>advert</status>")]
     for turn in range(20):
-        to = (USERS + [ABSENT] * 10)[(number + 3 * turn) % 60]
+        # The step has no factor in common with the number of nodes, so each spammer writes to all of them.
+        to = (USERS + [ABSENT] * 10)[(number + 7 * turn) % 60]
         stanzas += [
             ("message", f"to='{to}' type='chat'", invitation if turn % 4 == 3 else f"<body>advert {turn}</body>"),
             ("presence", f"to='{to}' type='subscribe'", f"<status>advert{link}</status>"),
