@@ -123,7 +123,8 @@ impl StrangerFilter {
             || Jid::parse(sender.domain()).is_ok_and(is_gateway)
             || policy.exempts(&sender)
             || policy.exempts(own)
-            || self.is_open_address(own, hosts)
+            || super::is_published(own, hosts)
+            || is_local_account(&sender, hosts) && self.is_open_address(own, hosts)
             || self.is_staff_of(&sender, own, hosts);
         (!passes).then_some(sender)
     }

@@ -83,13 +83,10 @@ impl StrangerFilter {
         }
     }
 
-    /// Whether an address must hear from everybody: its host publishes it (XEP-0157), or it gets the users' reports.
+    /// Whether an address must receive local users' messages: its host publishes it, or it gets their reports.
     fn is_open_address(&self, jid: &Jid, hosts: &VirtualHosts) -> bool {
-        let is_it = |text: &str| Jid::parse(text).is_ok_and(|it| it.bare_str() == jid.bare_str());
-        let contacts = hosts.get(jid.domain()).map(|it| &it.contacts.addresses);
-        let uris = contacts.into_iter().flat_map(|it| it.values()).flatten();
-        let mut published = uris.filter_map(|it| it.strip_prefix("xmpp:")?.split('?').next());
-        published.any(is_it) || (self.settings.get().reports.forward_to.iter()).any(|it| is_it(it))
+        let settings = self.settings.get();
+        is_published(jid, hosts) || settings.reports.forward_to.iter().any(|it| names(it, jid))
     }
 
     /// Whether `sender` speaks for the host of `user`, as an administrator or from an open address.
@@ -170,6 +167,18 @@ impl StrangerPolicy for StrangerFilter {
 /// Whether an address is the account itself, or has a subscription with it. Unlike a roster entry, that needs consent.
 fn is_contact(jid: &Jid, account: AccountView<'_>) -> bool {
     account.roster.subscription(jid) != Subscription::None || jid.bare_str() == account.jid.as_str()
+}
+
+/// Whether an address is one of its host's contact addresses (XEP-0157).
+fn is_published(jid: &Jid, hosts: &VirtualHosts) -> bool {
+    let contacts = hosts.get(jid.domain()).map(|it| &it.contacts.addresses);
+    let uris = contacts.into_iter().flat_map(|it| it.values()).flatten();
+    let mut published = uris.filter_map(|it| it.strip_prefix("xmpp:")?.split('?').next());
+    published.any(|it| names(it, jid))
+}
+
+fn names(text: &str, jid: &Jid) -> bool {
+    Jid::parse(text).is_ok_and(|it| it.bare_str() == jid.bare_str())
 }
 
 /// Whether an address is that of an account of this server.

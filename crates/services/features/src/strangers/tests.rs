@@ -353,7 +353,8 @@ fn a_published_address_hears_everybody_by_xep0157() {
     });
     assert!(user.hears("desk@montague.lit/x") && !user.hears("desk@capulet.lit/x"));
     features.reports.forward_to = vec!["juliet@montague.lit".to_owned()];
-    assert!(Juliet::new(&features, &AbuseConfig::default(), |_| {}).hears("reporter@capulet.lit"));
+    let desk = Juliet::new(&features, &public, |_| {});
+    assert!(desk.hears("reporter@montague.lit") && !desk.hears("reporter@capulet.lit"));
 }
 
 #[test]
