@@ -20,7 +20,7 @@ use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
 
 /// The records of the addresses that an account has written to. Each is named by a bare JID.
-const CORRESPONDENT: &str = "correspondent";
+const CORRESPONDENT: &str = rookery_features::CORRESPONDENT_KIND;
 /// The records of an account's directed presence, as to remote rooms. Each is named by a resource, a line feed and a JID.
 const DIRECTED_PRESENCE: &str = "directed_presence";
 

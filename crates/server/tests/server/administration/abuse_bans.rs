@@ -44,7 +44,7 @@ async fn spam(client: &mut Client, nick: &str) {
     client.ping("bob@localhost").await.unwrap();
 }
 
-/// Everything that Bob gets at his next login, and from his own and the room's archive.
+/// The stanzas of Bob's next login, of his archive and of the room's archive.
 async fn seen_by_bob(server: &Server) -> String {
     let mut bob = server.log_in("bob", "pc").await.unwrap();
     let join = format!(

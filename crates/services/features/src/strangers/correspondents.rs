@@ -19,7 +19,7 @@ pub(super) const MAX_CORRESPONDENTS: usize = 500;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Correspondents(BTreeMap<String, (u64, Relation)>);
 
-/// What an account has sent to a correspondent.
+/// The kind of stanza that an account has sent to a correspondent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
     /// Only an IQ set, such as a pubsub subscription, or the presence that joins a room. A message to it would still be a first contact.
@@ -45,7 +45,7 @@ impl AccountData for Correspondents {
 }
 
 impl Correspondents {
-    /// What the account has sent to the bare JID of `jid`.
+    /// The account's relation to the bare JID of `jid`.
     pub(super) fn relation(jid: &Jid, account: AccountView<'_>) -> Option<Relation> {
         let all: &Self = account.feature_state.get()?;
         all.0.get(jid.bare_str()).map(|(_, relation)| *relation)

@@ -125,7 +125,7 @@ impl StrangerFilter {
     }
 }
 
-/// What a stanza makes of its recipient. `None` for those that clients send by themselves, even to strangers.
+/// The relation that a stanza creates with its recipient. `None` for automatic stanzas, such as receipts.
 fn relation(stanza: &Stanza) -> Option<Relation> {
     let is_to_full = stanza.to.as_ref().is_some_and(Jid::is_full);
     let is_contacted = match stanza.kind {

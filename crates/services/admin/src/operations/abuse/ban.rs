@@ -63,7 +63,7 @@ pub(in crate::operations) struct BanSenders {
     after: Option<String>,
 }
 
-/// What a part of a ban has done, or in a preview would do. Add up the counts of all parts.
+/// The result of one part of a ban, or of its preview. Add up the counts of all parts.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(in crate::operations) struct BanOutcome {
     /// Whether this is a preview, which changes nothing.
@@ -80,7 +80,7 @@ pub(in crate::operations) struct BanOutcome {
     pub(super) room_removals: usize,
     /// The selection; empty except in the first part.
     senders: Vec<SelectedSender>,
-    /// What could not be done.
+    /// The steps that failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) failures: Vec<String>,
     /// Why the selection may be incomplete.

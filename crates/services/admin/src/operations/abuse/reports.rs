@@ -243,7 +243,7 @@ pub(in crate::operations) struct ShowReports {
 pub(in crate::operations) struct SenderReports {
     reports: Vec<Report>,
     messages: Vec<ReportedMessage>,
-    /// What is left out.
+    /// Warnings that the list is incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }

@@ -19,7 +19,7 @@ const REMOTE_HISTORY_MILLIS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Number of messages that are read at a time.
 const BATCH: usize = 256;
 
-/// What a room has of one sender.
+/// One sender's traces in a room.
 #[derive(Debug, Default)]
 struct Participation {
     messages: usize,

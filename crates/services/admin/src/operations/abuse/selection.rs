@@ -18,7 +18,7 @@ const MAX_SENDERS: usize = 5000;
 /// The length of the digest in a confirmation code.
 const DIGEST_BYTES: usize = 5;
 
-/// What a ban does about one sender.
+/// A ban's action for one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum SenderAction {
