@@ -164,7 +164,11 @@ impl Rule {
                     false
                 }
                 Reach::Expected if may_wait => true,
-                _ => self.offer(notice, devices, &mut due) && may_wait,
+                // A held message has not been offered to the absent devices yet.
+                _ => {
+                    self.offer(notice, devices, &mut due)
+                        && (may_wait || notice.held_until.is_some())
+                }
             };
             notice.is_new = false;
             waits

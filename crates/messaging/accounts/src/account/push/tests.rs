@@ -249,6 +249,19 @@ fn a_held_message_waits_for_the_previous_homes_positions() {
 }
 
 #[test]
+fn a_held_message_outlasts_later_ones_that_an_attended_client_gets() {
+    let mut push = Push::default();
+    push.add(chat(1).held_until(Some(500)));
+    (2..40).for_each(|it| push.add(chat(it)));
+    let reach = |it: &Notice| match it.own_row() {
+        Some(it) if it == row(1) => Reach::None,
+        _ => Reach::Sent,
+    };
+    assert!(push.due(&phone(DeviceState::Absent), reach, 0).is_empty());
+    assert_eq!(push.due(&phone(DeviceState::Absent), reach, 500).len(), 1);
+}
+
+#[test]
 fn a_refused_notification_ends_only_when_all_its_messages_are_confirmed() {
     let mut push = notified_of([chat(1), said(2)]);
     push.answered("2", false, 0);
