@@ -11,6 +11,7 @@ use rookery_storage::{AccountAccess, StoredAccountState};
 
 use super::contacts::removed_contacts;
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation};
+use super::notifications::is_notification_answer;
 use super::{
     Account, AccountInput, AccountInputContext, InputQueue, InputSourceAndPermit, QueuedInput,
     ResourceBindRequest, StoreJobResults, UnackedMessageSummary,
@@ -198,9 +199,9 @@ impl AccountActorState {
     }
 
     /// Takes the next input while one of the account's sessions is moving to another node. Only
-    /// status reports from sessions are handled during the move.
+    /// status reports from sessions and answers of push services are handled during the move.
     ///
-    /// Stanzas stay queued, because the account may move along with the session, and only
+    /// Other stanzas stay queued, because the account may move along with the session, and only
     /// unprocessed stanzas can be returned to their senders in order.
     fn next_while_paused(
         &mut self,
@@ -219,6 +220,7 @@ impl AccountActorState {
             | AccountInput::Suspend(_)
             | AccountInput::Registered(_)
             | AccountInput::Recall => true,
+            AccountInput::Received(stanza, _) => is_notification_answer(stanza),
             _ => false,
         })?;
         if turn.is_waiting() && input.waits_for_writes() {
@@ -379,10 +381,36 @@ pub(crate) fn catch_panic(run: impl FnOnce()) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::SessionId;
-    use rookery_stanza::StoredMessageId;
+    use rookery_delivery::{SessionId, SessionKey};
+    use rookery_extension::NOTIFICATION_ID_PREFIX;
+    use rookery_stanza::{IqType, Jid, Stanza, StoredMessageId};
 
     use super::*;
+
+    #[test]
+    fn only_a_push_services_answer_passes_a_suspended_session() {
+        let (jid, id) = (Jid::parse("a@example.com/b").unwrap(), SessionId(1));
+        let mut home = AccountActorState::new(Account::new(jid.bare(), 1));
+        home.scheduler.is_stale = false;
+        let bare = jid.bare().to_jid();
+        home.account.sessions.add(SessionKey {
+            jid: jid.clone(),
+            id,
+        });
+        home.account.offline().suspend(id);
+        let push = format!("{NOTIFICATION_ID_PREFIX}1");
+        for (kind, id, to, passes) in [
+            (IqType::Set, &*push, &bare, false),
+            (IqType::Error, "other", &bare, false),
+            (IqType::Error, &*push, &jid, false),
+            (IqType::Error, &*push, &bare, true),
+        ] {
+            let input = AccountInput::Received(Stanza::iq(kind, id).with_to(to.clone()), None);
+            home.queue.push((input, InputSourceAndPermit::default()));
+            let turn = home.scheduler.begin(Vec::new(), false).unwrap();
+            assert_eq!(home.next(&turn, &mut None).is_some(), passes);
+        }
+    }
 
     #[test]
     fn only_confirmations_bypass_pending_writes() {

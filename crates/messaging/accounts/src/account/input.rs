@@ -15,7 +15,7 @@ use rookery_stanza::{
 use rookery_storage::message_log::StanzaDedupId;
 
 use super::handover::is_handover;
-use super::notifications::is_notification_id;
+use super::notifications::is_notification_answer;
 use super::privileged_iq::is_privileged_answer;
 
 /// An event for an account. Inputs are handled strictly in order.
@@ -193,7 +193,7 @@ impl AccountInput {
                     kind.is_request()
                         || is_privileged_answer(stanza)
                         || is_handover(*ingress)
-                        || stanza.id.as_deref().is_some_and(is_notification_id)
+                        || is_notification_answer(stanza)
                         || RoomUpdate::concerns_offline_account(stanza)
                 }
             },

@@ -279,6 +279,13 @@ impl Account {
     }
 }
 
-pub(super) fn is_notification_id(id: &str) -> bool {
+/// Whether a stanza is a push service's result or error.
+pub(super) fn is_notification_answer(stanza: &Stanza) -> bool {
+    matches!(stanza.kind, StanzaType::Iq(kind) if !kind.is_request())
+        && stanza.to.as_ref().is_some_and(Jid::is_bare)
+        && stanza.id.as_deref().is_some_and(is_notification_id)
+}
+
+fn is_notification_id(id: &str) -> bool {
     id.starts_with(NOTIFICATION_ID_PREFIX) && id.len() <= 64
 }
