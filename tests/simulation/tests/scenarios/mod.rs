@@ -6,6 +6,7 @@ mod backlog;
 mod ending;
 mod failovers;
 mod followers;
+mod handovers;
 mod interrupted;
 mod lag;
 mod push;

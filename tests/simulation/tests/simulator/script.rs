@@ -98,6 +98,11 @@ impl Simulator {
     /// Drains a node, and leaves it down until [`Self::start`].
     pub(crate) async fn take_down(&mut self, node: usize) {
         self.drain(node);
+        self.leave_down(node).await;
+    }
+
+    /// Waits for a draining node to exit, and leaves it down until [`Self::start`].
+    pub(crate) async fn leave_down(&mut self, node: usize) {
         while !self.nodes[node].process.is_dead() {
             self.run_for(1).await;
         }

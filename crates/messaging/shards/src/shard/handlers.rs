@@ -462,7 +462,7 @@ impl Handler<HasPendingClusterWork> for AccountWorkerActor {
 
     fn handle(&mut self, _: HasPendingClusterWork, _: &mut Self::Context) -> bool {
         let remote = self.local.remote.as_ref();
-        remote.is_some_and(|remote| remote.is_sending())
+        remote.is_some_and(|it| it.is_sending() || it.owes_handover(&self.local.slots))
     }
 }
 

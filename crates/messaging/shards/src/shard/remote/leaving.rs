@@ -68,6 +68,13 @@ impl ShardClusterState {
         }
     }
 
+    /// Whether an account without sessions has unfinished work for a serving node. On a node that stops, it leaves once the
+    /// routing table has dropped its last session.
+    pub(in crate::shard) fn owes_handover(&self, slots: &LoadedAccountTable) -> bool {
+        let mut accounts = slots.watched().map(|it| &it.home.account);
+        self.nodes.is_any_serving() && accounts.any(|it| it.is_idle() && it.handover().is_some())
+    }
+
     /// Sends the collected unprocessed inputs back to the nodes that sent them.
     pub(in crate::shard) fn send_returns(&mut self) {
         self.returns.post(&*self.nodes);

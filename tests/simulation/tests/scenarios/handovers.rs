@@ -1,0 +1,24 @@
+//! Accounts that change their node while a routing table, or its events, lag.
+
+use std::time::Duration;
+
+use super::{CHAT, run_scenario};
+
+#[test]
+fn a_node_stops_for_good_before_it_learns_that_an_account_has_moved() {
+    for millis in [10, 30, 90] {
+        run_scenario(CHAT, async |sim| {
+            let phone = sim.log_in_unmanaged("nurse/one", 2).await;
+            let romeo = sim.log_in("romeo/one", 0).await;
+            sim.set_priority(phone, -1);
+            sim.settle(Duration::from_secs(1)).await;
+            sim.take_push_service_away(Duration::from_secs(60));
+            sim.send_to(romeo, &sim.jid(phone).bare().to_jid(), false);
+            sim.settle(Duration::from_millis(200)).await;
+            sim.drain(2);
+            sim.run_for(millis).await;
+            sim.stall_events(2, Duration::from_secs(3));
+            sim.leave_down(2).await;
+        });
+    }
+}
