@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{CHAT, run_scenario};
+use crate::client::AckPolicy;
 
 #[test]
 fn a_node_stops_for_good_before_it_learns_that_an_account_has_moved() {
@@ -19,6 +20,28 @@ fn a_node_stops_for_good_before_it_learns_that_an_account_has_moved() {
             sim.run_for(millis).await;
             sim.stall_events(2, Duration::from_secs(3));
             sim.leave_down(2).await;
+        });
+    }
+}
+
+#[test]
+fn a_former_home_stores_the_push_positions_too_late() {
+    for former in 0..3 {
+        run_scenario(CHAT, async |sim| {
+            let node = (former + 1) % 3;
+            let phone = sim.log_in("nurse/one", node).await;
+            let romeo = sim.log_in("romeo/one", node).await;
+            sim.log_out(phone);
+            sim.settle(Duration::from_secs(1)).await;
+            sim.send_to(romeo, &sim.jid(phone).bare().to_jid(), false);
+            sim.settle(Duration::from_secs(58)).await;
+            sim.stall_table(former, Duration::from_secs(5));
+            sim.set_acks(phone, AckPolicy::Withheld);
+            sim.log_in_without_joining(phone, node);
+            sim.until_online(phone).await;
+            sim.settle(Duration::from_secs(6)).await;
+            sim.cut(phone);
+            sim.settle(Duration::from_secs(12)).await;
         });
     }
 }

@@ -82,9 +82,13 @@ impl Account {
 
     /// Serialises the unfinished work of a home that closes, if it has any.
     pub fn handover(&self) -> Option<Bytes> {
-        let (push, writes) = (self.push.handover(), self.records.handover());
-        (push.is_some() || !writes.is_empty())
-            .then(|| HandoverRecord { push, writes }.encode_to_vec().into())
+        let writes = self.records.handover();
+        if writes.is_empty() && !self.push.has_waiting() && self.push.deadline().is_none() {
+            return None;
+        }
+        // One of the writes may hold the positions, and the next home has already read the store.
+        let push = self.push.handover();
+        Some(HandoverRecord { push, writes }.encode_to_vec().into())
     }
 
     pub(super) fn take_over(

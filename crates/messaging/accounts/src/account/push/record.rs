@@ -242,12 +242,9 @@ impl Push {
         }
     }
 
-    /// The state for the next home; `None` if the sessions carry all that it needs.
+    /// The state for the next home.
     pub(in crate::account) fn handover(&self) -> Option<PushHandoverRecord> {
-        let state = self
-            .0
-            .as_ref()
-            .filter(|it| it.rule.has_waiting() || self.deadline().is_some())?;
+        let state = self.0.as_ref()?;
         Some(PushHandoverRecord {
             rule: Some(state.rule.to_record()),
             notifications: state.outbox.iter().map(NotificationRecord::of).collect(),
