@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use rookery_stanza::Jid;
+
 use super::{CHAT, run_scenario};
 use crate::client::AckPolicy;
+use crate::setup::SimulationSetup;
 
 #[test]
 fn a_node_stops_for_good_before_it_learns_that_an_account_has_moved() {
@@ -42,6 +45,28 @@ fn a_former_home_stores_the_push_positions_too_late() {
             sim.settle(Duration::from_secs(6)).await;
             sim.cut(phone);
             sim.settle(Duration::from_secs(12)).await;
+        });
+    }
+}
+
+#[test]
+fn presence_reaches_a_home_that_has_left_and_returned_unnoticed() {
+    let setup = SimulationSetup {
+        has_contacts: true,
+        ..CHAT
+    };
+    for home in 0..3 {
+        run_scenario(setup, async |sim| {
+            let other = (home + 1) % 3;
+            let romeo = sim.log_in("romeo/one", other).await;
+            sim.send_to(romeo, &Jid::parse("juliet@sim.example").unwrap(), false);
+            sim.settle(Duration::from_millis(200)).await;
+            sim.stall_events(home, Duration::from_secs(4));
+            let juliet = sim.log_in("juliet/one", other).await;
+            sim.resume_on(juliet, home);
+            sim.settle(Duration::from_millis(200)).await;
+            sim.log_in("romeo/two", other).await;
+            sim.settle(Duration::from_secs(5)).await;
         });
     }
 }

@@ -175,9 +175,11 @@ impl ShardClusterState {
         let there = self.nodes.home(account);
         // An account that is about to move still queues stanzas and events here, so that they all
         // reach its next node in order.
-        if slots.find(account).is_some() {
+        if let Some(slot) = slots.of(account) {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
+            } else if slot.home.account.is_idle() {
+                self.await_moved_sessions(slot);
             }
             return AccountInputDestination::Here;
         }

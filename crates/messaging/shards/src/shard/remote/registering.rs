@@ -80,6 +80,18 @@ impl ShardClusterState {
         true
     }
 
+    /// Makes an account without sessions wait for those that are moving here. It has been on their node meanwhile, and
+    /// the routing table shows that before its events do.
+    pub(super) fn await_moved_sessions(&mut self, slot: &mut LoadedAccount) {
+        let account = slot.home.account.jid();
+        if slot.may_begin()
+            && !self.nodes.moved_sessions(account).is_empty()
+            && slot.home.queue.registration(account.as_jid()).is_none()
+        {
+            self.await_registrations(slot, self.clock.unix_millis());
+        }
+    }
+
     /// Asks the nodes that have sessions of an account to register them, after the account has
     /// moved to this node. The account handles no input until they have.
     pub(in crate::shard) fn await_registrations(&mut self, slot: &mut LoadedAccount, now: u64) {
