@@ -289,10 +289,12 @@ impl LoadedRoom {
     /// With `is_last`, it also records that this node no longer hosts the room, so the next node need not wait for it.
     pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomWritesAndActions {
         let is_quiet = std::mem::take(&mut self.messages_since_checkpoint) == 0;
-        let (settled_until, mut step) = (
-            self.progress.settled_until(),
-            RoomWritesAndActions::default(),
-        );
+        let mut step = RoomWritesAndActions::default();
+        let settled_until = if self.room.has_saved_occupant {
+            self.room.checkpoint.settled_until
+        } else {
+            self.progress.settled_until()
+        };
         let remote_settled_until = self.remote_progress.settled_until();
         if is_quiet || is_last {
             self.end_publishing(&mut step);

@@ -301,3 +301,35 @@ fn a_stalled_local_occupant_causes_no_resending_to_remote_ones() {
         assert_eq!(resent.len(), usize::from(is_remote_stalled));
     }
 }
+
+#[test]
+fn an_occupant_whose_session_may_be_saved_stays_and_holds_the_checkpoint_back() {
+    use rookery_delivery::{FullJidBindStatus, SessionId};
+    let (mut room, romeo) = (new_home(), "romeo@users.example/x");
+    let join = format!(
+        "<presence to='{ROOM}/romeo'><x xmlns='{}'/></presence>",
+        crate::ns::MUC
+    );
+    let session = StanzaDedupId {
+        session: 7,
+        count: 0,
+    };
+    let step = room.home.handle(stanza(romeo, &join), Some(session), 1_000);
+    room.steps.push(step);
+    send_message(&mut room, "romeo", 2_000);
+    flush(&mut room, &[row_at(2_000)]);
+    let mut home = room.home;
+    let error = "<error type='cancel'><service-unavailable xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error>";
+    let bounce = format!("<message to='{ROOM}/romeo' type='error'>{error}</message>");
+    for (status, is_passed) in [
+        (FullJidBindStatus::Unknown, false),
+        (FullJidBindStatus::Session(SessionId(7)), true),
+    ] {
+        let (clients, mut step) = (home.room.clients(), RoomInputOutcome::default());
+        home.room.lost_clients(clients, vec![status], &mut step);
+        home.checkpoint(false);
+        assert_eq!(home.room.checkpoint.settled_until >= 2_000, is_passed);
+        home.handle(stanza(romeo, &bounce), None, 100_000);
+        assert_eq!(home.room.occupants(), usize::from(!is_passed));
+    }
+}

@@ -66,9 +66,11 @@ impl Room {
                 step.send(probe.with_to(from.clone()));
             }
             // The bounce may be meant for an earlier session with the same full JID, which has just
-            // left. So look up the client's current session, and remove the client only if that
-            // session has ended too.
-            Some(Condition::ServiceUnavailable) if self.has_new_session(from, now) => {
+            // left, or for a saved one. So look up the client's current session, and remove the client
+            // only if that session has ended too.
+            Some(Condition::ServiceUnavailable)
+                if self.has_new_session(from, now) || self.may_be_saved(from) =>
+            {
                 step.effects.push(RoomEffect::CheckSession(from.clone()));
             }
             // A subscriber's server reports that the account no longer exists.

@@ -127,6 +127,8 @@ pub struct Room {
     /// may be resent, and must then be recognised as a duplicate.
     replayed_joins: Vec<occupants::OccupantClient>,
     replaced_sessions: Vec<sessions::ReplacedSession>,
+    /// Whether an occupant's session may be saved on a node that has stopped. The next home must resend what it misses.
+    pub(crate) has_saved_occupant: bool,
     /// Whether a message was ever appended to the room's log.
     pub(crate) has_log: bool,
     /// When the archive was turned off, in unix milliseconds; 0 if it is on, or had no messages then.
@@ -178,6 +180,7 @@ impl Room {
             history: DiscussionHistory::default(),
             replayed_joins: Vec::new(),
             replaced_sessions: Vec::new(),
+            has_saved_occupant: false,
             has_log: false,
             archive_off_since: 0,
             vcard: None,

@@ -24,14 +24,33 @@ pub(super) struct ReplacedSession {
 }
 
 impl Room {
-    /// Whether the session with which `client` joined has ended or been replaced. `now` tells which
-    /// session, if any, is currently bound to that JID.
-    pub(crate) fn is_stale_session(&self, client: &Jid, now: FullJidBindStatus) -> bool {
-        match now {
+    /// Returns the `clients` whose sessions have ended or been replaced. For each client, `bound` tells
+    /// which session, if any, is now bound to its JID.
+    pub(crate) fn lost_clients(
+        &mut self,
+        clients: Vec<Jid>,
+        bound: Vec<FullJidBindStatus>,
+        step: &mut RoomInputOutcome,
+    ) -> Vec<Jid> {
+        self.has_saved_occupant = false;
+        let is_lost = |(client, now): &(Jid, _)| match *now {
             FullJidBindStatus::Unbound => true,
-            FullJidBindStatus::Session(id) => self.other_session(client, id.0).is_some(),
-            FullJidBindStatus::Unknown => false,
-        }
+            FullJidBindStatus::Session(id) => {
+                // The late join of an ended session may have replaced the one that is bound.
+                let is_bound = |it: &ReplacedSession| it.jid == *client && it.session == id.0;
+                if let Some(index) = self.replaced_sessions.iter().position(is_bound) {
+                    self.replaced_sessions.swap_remove(index);
+                    self.restore_session(client, id.0, step);
+                }
+                self.other_session(client, id.0).is_some()
+            }
+            FullJidBindStatus::Unknown => {
+                self.has_saved_occupant |= self.client(client).is_some_and(|it| it.session > 0);
+                false
+            }
+        };
+        let lost = clients.into_iter().zip(bound).filter(is_lost);
+        lost.map(|(client, _)| client).collect()
     }
 
     /// If this presence comes from a new session of a full JID that is already in the room,
@@ -75,6 +94,11 @@ impl Room {
             step.effects.push(RoomEffect::CheckSession(from.clone()));
         }
         stays
+    }
+
+    /// Whether a client's session may be saved on a node that has stopped.
+    pub(super) fn may_be_saved(&self, client: &Jid) -> bool {
+        self.has_saved_occupant && self.client(client).is_some_and(|it| it.session != 0)
     }
 
     /// Whether a session has joined so recently that the room's stanzas to its predecessor may still bounce.
@@ -148,9 +172,8 @@ mod tests {
     }
 
     /// Sends a room one presence for each (type, session id) pair, `interval` milliseconds apart.
-    /// Returns the session that ends up in the room, and whether the room requested a check that it
-    /// still exists.
-    fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
+    /// Also returns whether the room requested a check that its session still exists.
+    fn room_after(presences: &[(PresenceType, u64)], interval: u64) -> (Room, bool) {
         let to = Jid::parse("cave@rooms.example/romeo").unwrap();
         let mut room = room();
         let mut is_checked = false;
@@ -171,6 +194,12 @@ mod tests {
                 .iter()
                 .any(|it| matches!(it, RoomEffect::CheckSession(_)));
         }
+        (room, is_checked)
+    }
+
+    /// Like [`room_after`], but returns the session that ends up in the room.
+    fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
+        let (room, is_checked) = room_after(presences, interval);
         (
             room.client(&romeo()).map(|it| SessionId(it.session)),
             is_checked,
@@ -192,6 +221,17 @@ mod tests {
             play(&[(JOIN, 2), (JOIN, 1), (LEAVE, 1)], 1),
             (survivor, true)
         );
+    }
+
+    #[test]
+    fn a_lookup_undoes_the_late_join_of_an_ended_session() {
+        for (bound, is_lost) in [(1, false), (2, false), (3, true)] {
+            let (mut room, _) = room_after(&[(JOIN, 2), (JOIN, 1)], 1);
+            let status = vec![FullJidBindStatus::Session(SessionId(bound))];
+            let lost = room.lost_clients(vec![romeo()], status, &mut RoomInputOutcome::default());
+            assert_eq!(!lost.is_empty(), is_lost, "{bound}");
+            assert_eq!(room.other_session(&romeo(), bound).is_some(), is_lost);
+        }
     }
 
     #[test]

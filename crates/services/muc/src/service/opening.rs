@@ -4,17 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{
-    FullJidBindStatus, InFlightCounter, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
-};
+use rookery_delivery::{InFlightCounter, NodeId, PeerEnvelope, PeerMessage, RoutedPayload};
 use rookery_homes::StoredServiceState;
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use tokio::time::sleep;
 
 use super::RoomContext;
 use crate::home::{LoadedRoom, RoomWritesAndActions};
-use crate::room::Room;
+use crate::room::{Room, RoomInputOutcome};
 
 /// How long to wait for another running node to unload a room that has moved to this node. Time in which that node or
 /// the store is stalled does not count, because the room cannot be unloaded then.
@@ -76,26 +74,14 @@ pub(super) async fn reopen(
     let (jid, clock) = (opened.handle.entity().clone(), &context.shared.clock);
     let mut room = Room::load(jid, Arc::clone(&context.shared_config), &state.data)?;
     room.time = clock.unix_millis();
-    let stored = context
+    let mut stored = context
         .store
         .load_history(room, opened.handle.last_id(), clock.unix_millis())
         .await?;
     let clients = stored.room.clients();
     let bound = context.inlet.bind_statuses(clients.clone()).await;
-    let lost = lost_clients(&stored.room, clients, bound);
+    let lost = (stored.room).lost_clients(clients, bound, &mut RoomInputOutcome::default());
     let metrics = &context.shared.metrics;
     metrics.load_duration.observe(clock.now() - opened.began);
     Ok(Some(LoadedRoom::reopened(stored, &lost, context.holder())))
-}
-
-/// Returns the `clients` whose sessions have ended or been replaced. For each client, `bound` tells
-/// which session, if any, is now bound to its JID.
-pub(super) fn lost_clients(
-    room: &Room,
-    clients: Vec<Jid>,
-    bound: Vec<FullJidBindStatus>,
-) -> Vec<Jid> {
-    let clients = clients.into_iter().zip(bound);
-    let lost = clients.filter(|(client, now)| room.is_stale_session(client, *now));
-    lost.map(|(client, _)| client).collect()
 }

@@ -274,12 +274,12 @@ impl ServiceStateMachine for RoomActorState {
             }
             RoomActorEvent::CheckpointDue => vec![home.checkpoint(false)],
             RoomActorEvent::Sessions(clients, bound) => {
-                let lost = opening::lost_clients(&home.room, clients, bound);
-                let mut wake = RoomInputOutcome::default();
+                let mut step = RoomInputOutcome::default();
+                let lost = home.room.lost_clients(clients, bound, &mut step);
                 for client in &lost {
-                    home.room.wake_lost_phone(client, &mut wake);
+                    home.room.wake_lost_phone(client, &mut step);
                 }
-                let mut steps = vec![home.wrap_step(wake)];
+                let mut steps = vec![home.wrap_step(step)];
                 steps.extend(home.remove_lost_clients(&lost));
                 steps
             }
