@@ -145,6 +145,7 @@ impl LoadedRoom {
             stanza: stanza.clone(),
             row,
             previous,
+            is_repeated: self.publishing.repeated == Some(row.order()),
             notified,
         };
         self.room

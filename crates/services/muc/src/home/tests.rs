@@ -333,3 +333,38 @@ fn an_occupant_whose_session_may_be_saved_stays_and_holds_the_checkpoint_back() 
         assert_eq!(home.room.occupants(), usize::from(!is_passed));
     }
 }
+
+#[test]
+fn a_republished_message_begins_no_subscription() {
+    use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
+    use rookery_stanza::payload::{mucsub, stanza_id::StanzaId};
+    let mut room = new_home();
+    let (namespace, event) = (
+        mucsub::NAMESPACE,
+        "<event node='urn:xmpp:mucsub:nodes:messages'/>",
+    );
+    let subscribe = format!("<subscribe xmlns='{namespace}' nick='juliet'>{event}</subscribe>");
+    let request = format!("<iq to='{ROOM}' type='set' id='1'>{subscribe}</iq>");
+    handle_stanza(&mut room, "juliet@users.example/x", &request, 2_000);
+    flush(&mut room, &[]);
+    let (mut home, jid) = (room.home, BareJid::parse(ROOM).unwrap());
+    let mut begins = |time| {
+        let mut message = stanza(
+            ROOM,
+            "<message type='groupchat'><body>hello</body></message>",
+        );
+        StanzaId::add(&mut message, row_at(time), &jid);
+        let Some(RoomActionAfterWrite::Followers(FollowerOutput::Message(published))) =
+            home.republish(&message)
+        else {
+            return None;
+        };
+        let (update, _) = home.room.updates(&[published], |_| true).pop()?;
+        let (header, _) = RoomUpdate::parse(&update)?;
+        Some(matches!(
+            header.kind,
+            RoomUpdateKind::Messages { is_first: true, .. }
+        ))
+    };
+    assert_eq!([begins(1_500), begins(2_500)], [None, Some(false)]);
+}

@@ -25,6 +25,8 @@ pub(crate) struct PublishedMessage {
     pub(crate) row: StoredMessageId,
     /// The log has no other message between this sort key and `row`.
     pub(crate) previous: u64,
+    /// Whether the room's previous home may have published it already.
+    pub(crate) is_repeated: bool,
     /// The members who got a mention notification (XEP-0452), which wakes their phones already. Sorted.
     pub(crate) notified: Vec<Jid>,
 }
@@ -78,7 +80,8 @@ impl Room {
                 };
                 let kind = RoomUpdateKind::Messages {
                     previous: next.previous,
-                    is_first: index == 0 && span.since >= next.previous,
+                    // An account that has seen the subscription end must not begin it again.
+                    is_first: index == 0 && span.since >= next.previous && !next.is_repeated,
                     nodes: EventNodes(span.nodes),
                 };
                 let header = RoomUpdate {
