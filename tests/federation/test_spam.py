@@ -25,7 +25,8 @@ USERS = [f"user{number}@{HOST}" for number in range(50)]
 LOCAL_SPAMMERS = [f"spammer{number}@{HOST}" for number in range(50)]
 REMOTE_SPAMMERS = [f"spammer{number}@{SPAM}/bot" for number in range(200)]
 ABSENT, ORGANISER, NEWCOMER = (f"{it}@{HOST}" for it in ("absent", "organiser", "newcomer"))
-GUESTS, WATCHERS, NEW_CONTACTS = 30, 5, 30
+# The guests' rejoins and messages after the crash exceed the preset's burst of 80.
+GUESTS, WATCHERS, NEW_CONTACTS = 50, 5, 30
 TIMEOUT = 120
 
 SETTINGS = f"""{LOOPBACK}
@@ -233,7 +234,7 @@ class Wave(unittest.TestCase):
                 user.send(f"<presence to='{adder.jid}' type='subscribed'/>")
                 user.receive("message", f"this is {adder.user}")
         # Three messages a second, each after a typing notification.
-        for number in range(2 * GUESTS):
+        for number in range(60):
             guest = guests[number % GUESTS]
             typing = "<composing xmlns='http://jabber.org/protocol/chatstates'/>"
             guest.send(f"<message to='{LIVELY}' type='groupchat'>{typing}</message>")

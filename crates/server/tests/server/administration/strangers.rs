@@ -2,7 +2,7 @@
 
 use rookery_testkit::{Client, Server, ServerOptions};
 
-use super::fixture::run;
+use super::fixture::{run, try_run};
 use crate::all_data::fixture::ask;
 
 const JULIET: &str = "juliet@localhost";
@@ -172,5 +172,21 @@ async fn an_invitation_through_a_room_bounces_to_its_inviter_or_waits_with_the_r
     assert!(
         received.contains("jabber:x:conference") && received.contains(ROOM),
         "{received}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_does_not_call_a_held_message_sent_or_a_mistyped_name_banned() {
+    let server = start().await;
+    let _romeo = greet(&server, "romeo").await;
+    let (code, _, error) = try_run(
+        &server,
+        "message send romeo@localhost juliet@localhost hello",
+    );
+    assert!(code == 3 && error.contains("approves"), "{code} {error}");
+    let (_, _, warning) = try_run(&server, "abuse ban romoe@localhost");
+    assert!(
+        warning.contains("romoe@localhost is no account"),
+        "{warning}"
     );
 }

@@ -1,6 +1,7 @@
 //! Sends messages and stanzas as a user or as a host.
 
-use rookery_stanza::{BareJid, MessageType, Stanza, StanzaType, ns};
+use rookery_abuse::Strangers;
+use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType, ns};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::prelude::*;
@@ -225,6 +226,43 @@ pub(super) async fn send_for_user(
     Ok(replies)
 }
 
+/// Fails if a local recipient holds the sender's messages inside its contact request (`docs/adr/0051`).
+async fn check_not_held(
+    cx: &OperationContext<'_>,
+    from: &BareJid,
+    to: &BareJid,
+) -> AdminResult<()> {
+    let strangers = cx
+        .node()?
+        .hosts
+        .get()
+        .abuse_policy(to.domain())
+        .contacts
+        .strangers;
+    if strangers != Strangers::Refuse || !cx.is_host(to.domain()) {
+        return Ok(());
+    }
+    let items = cx
+        .data
+        .store
+        .load_account(to, &[])
+        .await?
+        .unwrap_or_default()
+        .roster
+        .items;
+    let request = items
+        .into_iter()
+        .find(|it| it.jid == *from)
+        .and_then(|it| it.pending_in);
+    let request = request.and_then(|it| Stanza::parse_trusted(it.into()).ok());
+    if request.is_some_and(|it| it.has("held", "urn:rookery:held:0")) {
+        return Err(AdminError::refused(format!(
+            "the message waits until {to} approves the sender's contact request; abuse.exempt lets a sender through"
+        )));
+    }
+    Ok(())
+}
+
 async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
     let id = stanza.id.as_deref().unwrap_or_default().to_owned();
     if from.local().is_none() {
@@ -240,8 +278,16 @@ async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Adm
             replies: Vec::new(),
         });
     }
+    let message_to = stanza
+        .to
+        .as_ref()
+        .map(Jid::bare)
+        .filter(|_| matches!(stanza.kind, StanzaType::Message(_)));
     let replies = send_for_user(cx, from, stanza).await?;
     check_no_error(&replies)?;
+    if let Some(to) = message_to {
+        check_not_held(cx, from, &to).await?;
+    }
     let replies = replies.iter().map(|reply| {
         let mut xml = Vec::new();
         reply.write(&mut xml);

@@ -254,7 +254,7 @@ impl Operation for LockDownRoom {
         .host_field("jid")
         .command("room", "lockdown")
         .message(
-            "{jid} is members-only: removed {users} users ({members} self-registered members), erased {messages} messages",
+            "{jid} is members-only; users removed: {users} (self-registered members: {members}), messages erased: {messages}",
         );
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Lockdown> {

@@ -82,6 +82,13 @@ impl Selection {
             AdminResult::Ok((sender, action))
         });
         selection.senders = actions.buffered(CONCURRENT_READS).try_collect().await?;
+        let is_own = |it: &&BareJid| cx.is_host(it.domain()) && cx.check_host(it.as_str()).is_ok();
+        let unknown = selection.with_action(SenderAction::Withdraw).filter(is_own);
+        let unknown: Vec<_> = unknown
+            .filter(|it| named.contains(*it))
+            .map(|it| format!("{it} is no account, so nothing is banned for it"))
+            .collect();
+        selection.warnings.extend(unknown);
         Ok(selection)
     }
 
