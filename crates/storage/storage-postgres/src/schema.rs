@@ -8,7 +8,7 @@ use crate::failure::Failure;
 ///
 /// A node refuses to start if `rookery.schema_versions` has a version that it does not know. So a migration after which
 /// older nodes still work records its version in `rookery.schema_revisions` instead.
-const MIGRATIONS: [&str; 15] = [
+const MIGRATIONS: [&str; 16] = [
     include_str!("../migrations/0001_writes.sql"),
     include_str!("../migrations/0002_message_logs.sql"),
     include_str!("../migrations/0003_message_reads.sql"),
@@ -24,6 +24,7 @@ const MIGRATIONS: [&str; 15] = [
     include_str!("../migrations/0013_fewer_statements.sql"),
     include_str!("../migrations/0014_cheaper_appends.sql"),
     include_str!("../migrations/0015_standby_positions_and_rights.sql"),
+    include_str!("../migrations/0016_unarchive.sql"),
 ];
 
 /// The schema version that this server needs.

@@ -170,6 +170,18 @@ impl MessageLog for EmbeddedMessageLog {
         .await
     }
 
+    async fn unarchive(
+        &self,
+        account: &BareJid,
+        rows: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        let (owner, rows) = (account.clone(), rows.to_vec());
+        self.run_on_indexer(Some(account.as_str()), move |connection| {
+            index::unarchive(connection, owner.as_str(), &rows)
+        })
+        .await
+    }
+
     async fn trim(
         &self,
         account: &BareJid,

@@ -287,6 +287,25 @@ impl MessageLog for PostgresStore {
         value(&self.database.run(replace).await?)
     }
 
+    async fn unarchive(
+        &self,
+        account: &BareJid,
+        rows: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        let halves = |half: fn(StoredMessageId) -> u64| {
+            rows.iter()
+                .map(|it| half(*it).cast_signed())
+                .collect::<Vec<_>>()
+        };
+        let remove = Statement::write(
+            "SELECT rookery.unarchive($3, $4, $5, $6) FROM rookery.begin_write($1)",
+        )
+        .with_address(account)
+        .with(halves(StoredMessageId::order))
+        .with(halves(StoredMessageId::salt));
+        value(&self.database.run(remove).await?).map(size)
+    }
+
     async fn trim(
         &self,
         account: &BareJid,

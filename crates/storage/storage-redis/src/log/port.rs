@@ -136,6 +136,14 @@ impl MessageLog for RedisStore {
         self.replace_payload(account, row, &payload).await
     }
 
+    async fn unarchive(
+        &self,
+        account: &BareJid,
+        rows: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        self.unarchive_rows(account, rows).await
+    }
+
     async fn trim(
         &self,
         account: &BareJid,

@@ -10,7 +10,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 
-use super::archive::{MessageSortKeyRange, parse_rows};
+use super::archive::{ArchiveStreamEntry, MessageSortKeyRange, parse_rows};
 use super::place;
 use crate::directory::{self, AccountListKind};
 use crate::queue::FullQueuePolicy;
@@ -27,6 +27,20 @@ struct RetentionAction {
     stop_delivery: bool,
     /// The foreign id of a message that is removed from the archive.
     foreign_id: Option<ForeignArchiveId>,
+}
+
+impl RetentionAction {
+    fn unarchive(row: ArchiveStreamEntry) -> Self {
+        Self {
+            unarchive: Some(place::index_entry(
+                &row.stored.with,
+                row.order,
+                row.stored.origin,
+            )),
+            stop_delivery: false,
+            foreign_id: row.stored.foreign_id,
+        }
+    }
 }
 
 impl RedisStore {
@@ -69,8 +83,42 @@ impl RedisStore {
         retention: MessageRetention,
         limit: usize,
     ) -> Result<RetentionOutcome, StoreError> {
+        let (fates, more) = Box::pin(self.plan_retention(account, retention, limit)).await?;
+        self.apply_retention(account, fates, limit, more).await
+    }
+
+    /// Takes messages out of the archive, and returns how many were in it.
+    pub(super) async fn unarchive_rows(
+        &self,
+        account: &BareJid,
+        ids: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        let (keys, mut fates) = (self.dispatcher.keys(account), BTreeMap::new());
+        for id in ids {
+            let only = MessageSortKeyRange {
+                from: id.order(),
+                to: id.order(),
+            };
+            let read = self.range_command(&keys, only, ArchivePageDirection::Oldest, 1);
+            let (rows, _) =
+                parse_rows(reply::one(self.dispatcher.read(&keys, vec![read]).await?)?)?;
+            let found = rows.into_iter().find(|it| it.id() == *id);
+            fates.extend(found.map(|it| (*id, RetentionAction::unarchive(it))));
+        }
+        Ok(self
+            .apply_retention(account, fates, ids.len(), false)
+            .await?
+            .removed)
+    }
+
+    async fn apply_retention(
+        &self,
+        account: &BareJid,
+        mut fates: BTreeMap<StoredMessageId, RetentionAction>,
+        limit: usize,
+        more: bool,
+    ) -> Result<RetentionOutcome, StoreError> {
         let keys = self.dispatcher.keys(account);
-        let (mut fates, more) = Box::pin(self.plan_retention(account, retention, limit)).await?;
         let names =
             ["rows", "index", "owed", "waiting", "replaced", "foreign"].map(|name| keys.key(name));
         let mut command = self.dispatcher.scripts.trim.call(&names);
@@ -167,9 +215,7 @@ impl RedisStore {
         }
         let mut fates: BTreeMap<StoredMessageId, RetentionAction> = BTreeMap::new();
         for row in gone {
-            let index = place::index_entry(&row.stored.with, row.order, row.stored.origin);
-            let fate = fates.entry(row.id()).or_default();
-            (fate.unarchive, fate.foreign_id) = (Some(index), row.stored.foreign_id);
+            fates.insert(row.id(), RetentionAction::unarchive(row));
         }
         for id in owed {
             fates.entry(id).or_default().stop_delivery = true;

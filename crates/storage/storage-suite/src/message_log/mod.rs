@@ -74,6 +74,7 @@ macro_rules! message_log_suite {
             the_span_has_the_first_and_last_archived_ids
             rows_are_found_by_origin_id
             a_tombstone_replaces_only_the_payload
+            any_message_can_leave_the_archive_and_stays_owed
             retention_removes_rows_over_the_age_limit
             retention_removes_rows_over_the_row_limit
             a_row_trimmed_from_the_archive_stays_owed

@@ -44,6 +44,44 @@ pub async fn a_tombstone_replaces_only_the_payload(
     Ok(())
 }
 
+/// A message at either end or in the middle can be taken out of the archive. That does not end its delivery.
+pub async fn any_message_can_leave_the_archive_and_stays_owed(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
+    let mut left = fill(log, 5).await?;
+    let owed = add(
+        log,
+        with_purpose(message(5), &MessageStoragePurpose::Both(Vec::new())),
+    )
+    .await?;
+    left.push(owed);
+    let wrong_salt = StoredMessageId::from_halves(owed.order(), !owed.salt());
+    assert_eq!(log.unarchive(&romeo(), &[wrong_salt]).await?, 0);
+    assert_eq!(log.unarchive(&juliet(), &left).await?, 0);
+    for index in [2, 4, 0, 1, 1, 0] {
+        let id = left.remove(index);
+        assert_eq!(log.unarchive(&romeo(), &[id]).await?, 1);
+        assert_eq!(log.unarchive(&romeo(), &[id]).await?, 0);
+        assert_eq!(archive(log).await?, left);
+        let span = log.span(&romeo()).await?.map(|it| (it.first, it.last));
+        assert_eq!(span, left.first().copied().zip(left.last().copied()));
+        let sizes = log.sizes(&[romeo()]).await?;
+        assert_eq!(
+            sizes.first().map(|it| (it.archived, it.tail.owed)),
+            Some((left.len() as u64, 1))
+        );
+    }
+    let waiting = log.read_owed(&romeo(), None, 10).await?;
+    assert_eq!(
+        waiting.first().map(|it| (it.id, it.purpose.is_archived())),
+        Some((owed, false))
+    );
+    let later = [add(log, message(6)).await?, add(log, message(7)).await?];
+    assert_eq!(archive(log).await?, later);
+    assert_eq!(log.unarchive(&romeo(), &later).await?, 2);
+    Ok(())
+}
+
 /// Retention removes messages from the archive when they exceed the maximum age.
 pub async fn retention_removes_rows_over_the_age_limit(
     log: &impl MessageLog,

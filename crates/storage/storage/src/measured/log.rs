@@ -152,6 +152,14 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         .await
     }
 
+    async fn unarchive(&self, account: &BareJid, rows: &[StoredMessageId]) -> Result<usize> {
+        self.measure(
+            StoreOperationLabel::ChangeLog,
+            self.inner.unarchive(account, rows),
+        )
+        .await
+    }
+
     async fn trim(
         &self,
         account: &BareJid,

@@ -240,6 +240,17 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         payload: Bytes,
     ) -> Result<bool, StoreError>;
 
+    /// Takes messages out of the archive, and returns how many were in it. An undelivered one still awaits delivery.
+    async fn unarchive(
+        &self,
+        _account: &BareJid,
+        _rows: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        Err(StoreError::Unavailable(
+            "this store cannot remove single messages".to_owned(),
+        ))
+    }
+
     /// Runs one step of retention: removes up to `limit` messages from the archive, drops expired undelivered
     /// messages, and deletes messages that are neither archived nor awaiting delivery.
     async fn trim(

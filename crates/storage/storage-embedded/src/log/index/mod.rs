@@ -34,7 +34,8 @@ pub(crate) use query::{
     ArchiveIndexQuery, IndexedAccount, MessageIndexEntry, accounts, by_foreign_id,
 };
 pub(crate) use trim::{
-    IndexRowsToErase, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments, trim,
+    IndexRowsToErase, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments,
+    trim, unarchive,
 };
 
 /// SQLite application id of the index: "RLog" in ASCII.

@@ -49,6 +49,35 @@ struct AccountRowRange {
     below: i64,
 }
 
+/// Takes messages out of an account's archive, and returns how many were in it. Retention deletes their rows later.
+pub(crate) fn unarchive(
+    connection: &mut Connection,
+    account: &str,
+    ids: &[StoredMessageId],
+) -> rusqlite::Result<usize> {
+    // Only the index records this, so it must survive a power loss.
+    connection.pragma_update(None, "synchronous", "FULL")?;
+    let removed = clear_archived(connection, account, ids);
+    connection.pragma_update(None, "synchronous", "NORMAL")?;
+    removed
+}
+
+fn clear_archived(
+    connection: &mut Connection,
+    account: &str,
+    ids: &[StoredMessageId],
+) -> rusqlite::Result<usize> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let (number, mut removed) = (IndexedAccount::read(&transaction, account)?.number, 0);
+    let sql = "UPDATE rows SET archived = 0 WHERE account = ?1 AND ord = ?2 AND salt = ?3 AND archived = 1";
+    for id in ids {
+        let row = (number, signed(id.order()), id.salt().cast_signed());
+        removed += transaction.prepare_cached(sql)?.execute(row)?;
+    }
+    transaction.commit()?;
+    Ok(removed)
+}
+
 /// Runs one step of retention on an account's message log.
 pub(crate) fn trim(
     connection: &mut Connection,

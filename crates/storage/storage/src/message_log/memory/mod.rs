@@ -220,6 +220,22 @@ impl MessageLog for MemoryMessageLog {
         Ok(kept.map(|kept| kept.row.payload = payload).is_some())
     }
 
+    async fn unarchive(
+        &self,
+        account: &BareJid,
+        rows: &[StoredMessageId],
+    ) -> Result<usize, StoreError> {
+        let (mut state, mut removed) = (self.state()?, 0);
+        for id in rows {
+            let kept = state
+                .logs
+                .get_mut(account)
+                .and_then(|log| log.rows.get_mut(id));
+            removed += usize::from(kept.is_some_and(|it| std::mem::take(&mut it.archived)));
+        }
+        Ok(removed)
+    }
+
     async fn trim(
         &self,
         account: &BareJid,
