@@ -53,7 +53,7 @@ spec:
     - ports: [{port: 80}]
       to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
     {{- end }}
-    {{- range list ($.Values.config.webhooks).url (($.Values.config.webhooks).check).url | compact }}
+    {{- range list ($.Values.config.webhooks).url (($.Values.config.webhooks).check).url (($.Values.config.webhooks).requests).url | compact }}
     - ports: [{port: {{ include "rookery.urlPort" . }}}]
     {{- end }}
     {{- with include "rookery.directoryPorts" $ | fromJsonArray }}

@@ -221,3 +221,19 @@ fn label_text(label: &str, values: &[&str]) -> String {
     }
     format!("`{label}`: {}", values.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_backend_cannot_take_over_what_a_feature_answers() {
+        let features = super::features().unwrap();
+        let namespaces = features
+            .iq_namespaces()
+            .filter(|it| !rookery_webhooks::is_served_namespace(it));
+        let commands = features
+            .commands()
+            .map(rookery_extension::AdHocCommand::node);
+        let commands = commands.filter(|it| !rookery_webhooks::is_served_command(it));
+        assert_eq!(namespaces.chain(commands).collect::<Vec<_>>(), [""; 0]);
+    }
+}

@@ -179,6 +179,7 @@ impl<'a> Import<'a> {
 
     fn context(&self, secret: &[u8]) -> Context<'a> {
         let rooms = SharedRoomConfig {
+            hooks: rookery_delivery::Hooks::default(),
             config: ReloadableSettings::new(self.config.muc.clone()),
             secret: secret.to_vec(),
             searchable: DomainSet::default(),

@@ -143,10 +143,7 @@ pub(crate) fn unused(config: &RookeryConfig) -> Vec<Service> {
     let all = [
         (Service::Uploads, crate::files::uploads_accepted(config)),
         (Service::Federation, config.federation.is_enabled()),
-        (
-            Service::Webhooks,
-            config.webhooks.url.is_some() || config.webhooks.check.url.is_some(),
-        ),
+        (Service::Webhooks, config.webhooks.is_enabled()),
         (Service::Directories, !config.directory.is_empty()),
         (Service::Components, !config.component.is_empty()),
         (

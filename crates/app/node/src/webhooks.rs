@@ -98,6 +98,7 @@ pub fn start(
 ) -> Result<Webhooks, NodeError> {
     let webhooks = Webhooks::start(runtime.clone(), Clock::system(), registry)?;
     webhooks.configure(&config.webhooks)?;
+    webhooks.set_xml_limits(config.stream.limits(true));
     webhooks.set_shared_rooms(matches!(config.muc.domains.as_deref(), Some([_])));
     Ok(webhooks)
 }
@@ -111,6 +112,7 @@ pub(crate) fn start_reloading(
     let webhooks = start(&settings.get(), runtime, registry)?;
     let changed = webhooks.clone();
     settings.on_change(move |config| {
+        changed.set_xml_limits(config.stream.limits(true));
         if let Err(error) = changed.configure(&config.webhooks) {
             tracing::error!(%error, "cannot reload the webhook settings; keeping the current ones");
         }

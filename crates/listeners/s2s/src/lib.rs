@@ -169,7 +169,7 @@ impl S2sConnector {
 
 impl FederationService {
     /// Creates the federation service. It delivers nothing until it is [opened](Self::open).
-    pub fn prepare(config: &FederationConfig, registry: &MetricRegistry) -> Self {
+    pub fn prepare(config: &FederationConfig, registry: &MetricRegistry, _clock: &Clock) -> Self {
         Self::new(config, S2sMetrics::register(registry))
     }
 

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    FlowControlPermit, HookVerdict, InFlightCounter, SenderCredit, StanzaAndByteCount, StanzaOrigin,
+    FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, StanzaOrigin,
+    StanzaVerdict,
 };
 use rookery_session::pacing::{self, JoinPacer, is_join};
 use rookery_stanza::{Condition, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
@@ -177,14 +178,15 @@ async fn check_queue(context: Arc<S2sContext>, sender: String) {
 }
 
 /// Routes or refuses the first stanzas of a sender's queue, one for each verdict.
-fn release(context: &S2sContext, sender: &str, verdicts: Vec<HookVerdict>) {
+fn release(context: &S2sContext, sender: &str, verdicts: Vec<StanzaVerdict>) {
     let (mut batch, mut permits, now) = (Vec::new(), Vec::new(), context.clock.now());
     context.metrics.check_queue.add(-count(verdicts.len()));
     for verdict in verdicts {
         let Some(mut held) = context.checks.pop(sender) else {
             break;
         };
-        if let Err(error) = verdict {
+        let refusal = verdict.map(|rewritten| rewritten.map(|it| held.stanza = *it));
+        if let Err(error) = refusal {
             let traces = &context.metrics.shared.traces;
             traces.record_refusal(&held.stanza, &error, &context.clock);
             let Some(remainder) = remainder(&held.stanza) else {

@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
-use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId};
+use rookery_stanza::{
+    BareJid, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId,
+};
 
+use crate::app_requests::{AppRequest, AppRequestKinds, RequestTarget};
 use crate::session::SessionKey;
 use crate::session_registry::ConnectionDetails;
 
@@ -88,6 +91,9 @@ pub enum RoomChange {
 /// Permission for a message or a registration, or the error for the client.
 pub type HookVerdict = Result<(), Box<StanzaError>>;
 
+/// Permission for a stanza, with its replacement if the service has rewritten it; or the error for the sender.
+pub type StanzaVerdict = Result<Option<Box<Stanza>>, Box<StanzaError>>;
+
 /// The connection on which the stanzas of a check have arrived.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StanzaOrigin {
@@ -116,7 +122,27 @@ pub trait HookHandler: Send + Sync + fmt::Debug {
         &self,
         stanzas: Vec<Stanza>,
         origin: StanzaOrigin,
-    ) -> BoxFuture<'static, Vec<HookVerdict>>;
+    ) -> BoxFuture<'static, Vec<StanzaVerdict>>;
+
+    /// The requests that a backend answers for this target.
+    fn app_request_kinds(&self, _target: RequestTarget<'_>) -> AppRequestKinds {
+        AppRequestKinds::default()
+    }
+
+    /// Whether a backend answers this IQ request.
+    fn is_app_request(&self, _request: &Stanza, _target: RequestTarget<'_>) -> bool {
+        false
+    }
+
+    /// Posts a request to its backend, and returns the IQ result or error for the client.
+    fn answer(&self, request: AppRequest) -> BoxFuture<'static, Option<Stanza>> {
+        ready(
+            request
+                .stanza
+                .error_reply(&Condition::ServiceUnavailable.into()),
+        )
+        .boxed()
+    }
 
     /// Decides whether the client at `address` may register `account`.
     fn check_registration(
@@ -163,9 +189,13 @@ impl Hooks {
             .is_some_and(|it| it.needs_incoming_check(stanza))
     }
 
-    /// Checks the stanzas of local accounts that have no connection of their own.
+    /// Like [`Self::check_stanzas_from`], for a caller that cannot apply a rewrite. A rewritten stanza is refused.
     pub fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>> {
-        self.check_stanzas_from(stanzas, StanzaOrigin::default())
+        let unchanged = |verdict: StanzaVerdict| {
+            verdict?.map_or(Ok(()), |_| Err(Box::new(Condition::PolicyViolation.into())))
+        };
+        let verdicts = self.check_stanzas_from(stanzas, StanzaOrigin::default());
+        (verdicts.map(move |it| it.into_iter().map(unchanged).collect())).boxed()
     }
 
     /// See [`HookHandler::check_stanzas`].
@@ -173,10 +203,34 @@ impl Hooks {
         &self,
         stanzas: Vec<Stanza>,
         origin: StanzaOrigin,
-    ) -> BoxFuture<'static, Vec<HookVerdict>> {
+    ) -> BoxFuture<'static, Vec<StanzaVerdict>> {
         match &self.0 {
             Some(handler) => handler.check_stanzas(stanzas, origin),
-            None => ready(vec![Ok(()); stanzas.len()]).boxed(),
+            None => ready(vec![Ok(None); stanzas.len()]).boxed(),
+        }
+    }
+
+    /// See [`HookHandler::app_request_kinds`].
+    pub fn app_request_kinds(&self, target: RequestTarget<'_>) -> AppRequestKinds {
+        let handler = self.0.as_ref();
+        handler.map_or_else(AppRequestKinds::default, |it| it.app_request_kinds(target))
+    }
+
+    /// See [`HookHandler::is_app_request`].
+    pub fn is_app_request(&self, request: &Stanza, target: RequestTarget<'_>) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.is_app_request(request, target))
+    }
+
+    /// See [`HookHandler::answer`].
+    pub fn answer(&self, request: AppRequest) -> BoxFuture<'static, Option<Stanza>> {
+        match &self.0 {
+            Some(handler) => handler.answer(request),
+            None => ready(
+                request
+                    .stanza
+                    .error_reply(&Condition::ServiceUnavailable.into()),
+            )
+            .boxed(),
         }
     }
 

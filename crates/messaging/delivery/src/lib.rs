@@ -15,6 +15,7 @@
 //! This crate does not know actors, sockets, the store or the routing table.
 
 mod admission;
+mod app_requests;
 mod block_updates;
 mod budget;
 mod credit;
@@ -34,6 +35,7 @@ mod stanza_traces;
 mod traffic;
 
 pub use admission::{SenderKind, StanzaAdmission};
+pub use app_requests::{AppRequest, AppRequestKinds, RequestTarget, RoomStanding};
 pub use block_updates::FederationBlockUpdate;
 pub use budget::SessionQueueByteLimit;
 pub use credit::{
@@ -45,6 +47,7 @@ pub use home::{
 };
 pub use hooks::{
     HookEvent, HookHandler, HookVerdict, Hooks, ReportedMessage, RoomChange, StanzaOrigin,
+    StanzaVerdict,
 };
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,

@@ -106,6 +106,11 @@ pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     /// Asks the session to end, after which the session unbinds itself. Repeating the request has no effect.
     fn close(&self, reason: SessionCloseReason);
 
+    /// Ends the session for an administrator, with this text in the stream error.
+    fn close_with_text(&self, _text: &str) {
+        self.close(SessionCloseReason::Administrator);
+    }
+
     /// Tells a session that is about to move to another node that deliveries to it are paused.
     /// `state` is the serialised state that the account keeps for the session.
     ///

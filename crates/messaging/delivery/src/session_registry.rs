@@ -108,6 +108,12 @@ impl SessionRegistry {
         }
     }
 
+    /// The key of the session that has bound `jid` on this node.
+    pub fn key(&self, jid: &Jid) -> Option<SessionKey> {
+        let (id, jid) = (self.0.sessions.lock().get(jid)?.id, jid.clone());
+        Some(SessionKey { jid, id })
+    }
+
     /// The IP address of the client that has bound `jid`, if it is connected to this node.
     pub fn address(&self, jid: &Jid) -> Option<IpAddr> {
         let session = self.0.sessions.lock().get(jid)?.resolve(jid)?;

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use rookery_delivery::{AppRequestKinds, Hooks, RequestTarget};
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_storage::{AccountRecord, StoreError};
 use rookery_xml::Element;
@@ -39,6 +40,7 @@ pub struct InstalledFeatures {
 #[derive(Default)]
 pub(crate) struct InstalledHandlers {
     pub(crate) specs: Vec<FeatureSpec>,
+    pub(crate) hooks: Hooks,
     pub(crate) iq: HashMap<(&'static str, &'static str), Box<dyn ErasedIqHandler>>,
     pub(crate) stream: Vec<Box<dyn StreamFeature>>,
     pub(crate) before_login: Vec<Box<dyn PreLoginIqHandler>>,
@@ -83,6 +85,16 @@ impl InstalledFeatures {
             |panic| Some(IqAnswer::Now(panic_error(panic))),
             |answer| answer.map(catch_panics),
         )
+    }
+
+    /// The namespaces of the IQ requests that features answer.
+    pub fn iq_namespaces(&self) -> impl Iterator<Item = &'static str> {
+        self.inner.iq.keys().map(|(namespace, _)| *namespace)
+    }
+
+    /// The requests to a host and its accounts that the provider's backend answers.
+    pub fn app_request_kinds(&self, host: &VirtualHost) -> AppRequestKinds {
+        (self.inner.hooks).app_request_kinds(RequestTarget::Host(host.name()))
     }
 
     /// The service discovery handler for the owner-only account node with this name.

@@ -186,6 +186,11 @@ impl FeatureRegistry {
         self.inner.host_nodes.push(Box::new(nodes));
     }
 
+    /// Names the source of the namespaces and commands that the provider's backend adds to service discovery.
+    pub fn app_requests(&mut self, hooks: rookery_delivery::Hooks) {
+        self.inner.hooks = hooks;
+    }
+
     /// Registers an ad-hoc command (XEP-0050).
     pub fn command(&mut self, command: impl AdHocCommand) {
         self.inner.commands.push(Box::new(command));

@@ -7,7 +7,7 @@
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context};
-use rookery_delivery::{FlowControlPermit, HookVerdict, SessionDelivery, StanzaOrigin};
+use rookery_delivery::{FlowControlPermit, SessionDelivery, StanzaOrigin, StanzaVerdict};
 use rookery_stanza::{PresenceType, Stanza, StanzaType, ns};
 
 use crate::actor::{SessionActor, SessionConnectionState};
@@ -67,15 +67,18 @@ impl SessionActor {
     fn apply_verdicts(
         &mut self,
         stanzas: Vec<Stanza>,
-        verdicts: Vec<HookVerdict>,
+        verdicts: Vec<StanzaVerdict>,
         permit: FlowControlPermit,
         ctx: &mut Context<Self>,
     ) {
         let (mut allowed, mut replies) = (Vec::with_capacity(stanzas.len()), Vec::new());
         for (stanza, verdict) in stanzas.into_iter().zip(verdicts) {
-            let Err(error) = verdict else {
-                allowed.push(stanza);
-                continue;
+            let error = match verdict {
+                Ok(rewritten) => {
+                    allowed.push(rewritten.map_or(stanza, |it| *it));
+                    continue;
+                }
+                Err(error) => error,
             };
             self.observe_failed_check(&stanza, &error);
             if let Some(reply) = stanza.error_reply(&error) {
@@ -85,13 +88,22 @@ impl SessionActor {
             }
             allowed.extend(without_text(stanza));
         }
-        let has_ended = matches!(self.attachment, SessionConnectionState::Ended);
-        if !replies.is_empty() && !has_ended && self.reserve_for_replies(&replies, ctx) {
-            self.accept_deliveries(replies, ctx);
-        }
+        self.send_hook_replies(replies, ctx);
         if !allowed.is_empty() {
             self.restart_in_flight_timeout();
             self.submit_to_home(allowed, permit, ctx);
+        }
+    }
+
+    /// Sends replies that have waited for the provider's service, in whatever state the session is by now.
+    pub(crate) fn send_hook_replies(
+        &mut self,
+        replies: Vec<SessionDelivery>,
+        ctx: &mut Context<Self>,
+    ) {
+        let has_ended = matches!(self.attachment, SessionConnectionState::Ended);
+        if !replies.is_empty() && !has_ended && self.reserve_for_replies(&replies, ctx) {
+            self.accept_deliveries(replies, ctx);
         }
     }
 }

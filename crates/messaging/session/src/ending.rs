@@ -8,7 +8,7 @@ use actix::fut::wrap_future;
 use actix::{ActorFutureExt as _, AsyncContext, Context, Handler, Message};
 use futures_util::FutureExt as _;
 use rookery_delivery::{HookEvent, SenderCredit, SessionCloseReason, SessionDelivery};
-use rookery_stanza::StanzaType;
+use rookery_stanza::{StanzaType, StreamCondition, StreamError};
 use tokio::time::Instant;
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState, total_bytes};
@@ -39,6 +39,11 @@ pub(crate) struct InFlightStanzas {
 #[rtype(result = "()")]
 struct SessionMailboxDrained;
 
+/// An administrator's request to close the session, with the text for the stream error.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct KickSession(pub(crate) String);
+
 // === impl SessionActor ===
 
 impl SessionActor {
@@ -46,6 +51,10 @@ impl SessionActor {
     pub(crate) fn end(&mut self, last: SessionToConnectionMessage, ctx: &mut SessionActixContext) {
         match self.attachment {
             SessionConnectionState::Connected(_) => {
+                if let SessionToConnectionMessage::Close(SessionCloseReason::SystemShutdown) = last
+                {
+                    self.refuse_app_requests();
+                }
                 if let SessionToConnectionMessage::Close(_) = last {
                     self.send_final_ack();
                 }
@@ -168,6 +177,16 @@ impl SessionActor {
     }
 }
 
+impl Handler<KickSession> for SessionActor {
+    type Result = ();
+
+    fn handle(&mut self, KickSession(text): KickSession, ctx: &mut Self::Context) {
+        let error = StreamError::new(StreamCondition::PolicyViolation).with_text(text);
+        self.send_final_ack();
+        self.end(SessionToConnectionMessage::Fail(Box::new(error)), ctx);
+    }
+}
+
 impl Handler<SessionMailboxDrained> for SessionActor {
     type Result = ();
 
@@ -188,6 +207,7 @@ impl Handler<SessionMailboxDrained> for SessionActor {
             ctx.notify_later(SessionMailboxDrained, RETRY_INTERVAL);
             return;
         }
+        self.post_last_app_requests(ctx);
         let mut undelivered = mem::take(&mut self.undelivered);
         self.returned_count = 0;
         self.budget.release(total_bytes(&undelivered));

@@ -10,6 +10,7 @@
 //! This crate does not know sockets, XML framing, or how stanzas are routed.
 
 mod actor;
+mod app_requests;
 mod catch_up;
 mod checks;
 pub mod client_state;

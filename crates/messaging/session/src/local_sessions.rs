@@ -141,6 +141,7 @@ impl SessionActor {
             in_flight: None,
             occupant_positions: None,
             unchecked: None,
+            app_requests: None,
             paced: None,
             is_logout_reported: false,
             positions: std::mem::take(&mut saved.positions),

@@ -14,6 +14,7 @@ use rookery_delivery::{
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType};
 
 use crate::actor::{CloseSession, DeliverStanzas, SessionActor, SessionHandleDropped};
+use crate::ending::KickSession;
 use crate::metrics::{SessionLimitLabel, SessionMetrics};
 use crate::transfer::DeliveriesPausedForMove;
 
@@ -158,6 +159,13 @@ impl SessionDeliverySink for SessionDeliveryHandle {
                 ?reason,
                 "close request ignored: the session has already ended"
             );
+        }
+    }
+
+    fn close_with_text(&self, text: &str) {
+        if !self.closing.swap(true, Ordering::Relaxed) {
+            // This fails only if the session has ended.
+            drop(self.session.clone().try_send(KickSession(text.to_owned())));
         }
     }
 

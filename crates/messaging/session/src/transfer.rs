@@ -166,8 +166,10 @@ impl SessionActor {
         let Some(managed) = &mut self.managed else {
             return;
         };
-        let is_settled =
-            is_connection_closed && managed.core.unsettled() == 0 && self.unchecked.is_none();
+        let is_settled = is_connection_closed
+            && managed.core.unsettled() == 0
+            && self.unchecked.is_none()
+            && self.app_requests.is_none();
         let settling =
             |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Settling;
         let leaving = managed.transfer.as_mut().filter(settling);

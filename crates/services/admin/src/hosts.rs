@@ -159,7 +159,7 @@ impl HostQuota {
     }
 }
 
-/// Where a host's events are sent.
+/// Where a host's events and its apps' requests are sent.
 #[derive(Clone, Debug)]
 pub struct WebhookSettings {
     /// The receiver's URL, which may contain a credential.
@@ -170,6 +170,12 @@ pub struct WebhookSettings {
     pub events: Vec<String>,
     /// Whether events include the content of messages.
     pub bodies: bool,
+    /// The URL for an app's own requests, if that is not `url`.
+    pub requests_url: Option<Secret>,
+    /// The namespaces of the requests that the host's backend answers.
+    pub namespaces: Vec<String>,
+    /// The ad-hoc commands that it answers.
+    pub commands: Vec<String>,
 }
 
 /// A change to one field of a [`HostPolicy`].

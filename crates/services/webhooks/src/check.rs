@@ -6,23 +6,22 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use reqwest::StatusCode;
-use rookery_delivery::HookVerdict;
+use rookery_delivery::{HookVerdict, StanzaVerdict};
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, StanzaType};
-use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::WebhookState;
+use crate::answers::{self, Decision};
 use crate::config::DefaultVerdict;
 use crate::content;
 use crate::endpoint::{Endpoint, Request, RequestError, read_body};
-use crate::metrics::{CheckResult, RequestKind};
+use crate::metrics::{CheckResult, RequestKind, RequestResult};
 use crate::occupants::OccupantLookup;
 use crate::payload::{Fields, random_id};
 use crate::queue::batch_len;
 use crate::recipients::StrangerLookup;
 
-const MAX_REASON_CHARS: usize = 200;
 /// Limits of a stanza's copies for its listed recipients. A stanza that exceeds one is refused.
 const MAX_COPIES: usize = 100;
 const MAX_COPIED_BYTES: usize = 4 << 20;
@@ -42,15 +41,12 @@ struct Question {
     json: Box<[u8]>,
 }
 
-#[derive(Deserialize)]
-struct CheckAnswer {
-    refuse: Vec<Refusal>,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    id: String,
-    reason: Option<String>,
+/// What the service has said about a [`Check`] so far.
+#[derive(Clone)]
+struct Outcome {
+    /// `None` if a request has failed.
+    verdict: Option<HookVerdict>,
+    rewritten: Option<Box<Stanza>>,
 }
 
 impl Check {
@@ -152,7 +148,7 @@ impl WebhookState {
         checks: Vec<Check>,
         strangers: StrangerLookup,
         deadline: Instant,
-    ) -> Vec<HookVerdict> {
+    ) -> Vec<StanzaVerdict> {
         if checks.is_empty() {
             return Vec::new();
         }
@@ -171,15 +167,20 @@ impl WebhookState {
         if let Err(error) = self.scope.spawn("check", task) {
             tracing::debug!(%error, "webhook check not started");
         }
-        let verdicts = replied.await.unwrap_or_else(|_| vec![None; count]);
-        let decide = |verdict: Option<HookVerdict>| {
+        let verdicts = replied
+            .await
+            .unwrap_or_else(|_| vec![Outcome::new(None); count]);
+        let decide = |Outcome { verdict, rewritten }| {
             let result = match verdict {
+                Some(Ok(())) if rewritten.is_some() => CheckResult::Rewritten,
                 Some(Ok(())) => CheckResult::Allowed,
                 Some(Err(_)) => CheckResult::Refused,
                 None => CheckResult::Failed,
             };
             self.metrics.checks.of(result).increment();
-            verdict.unwrap_or_else(|| default_verdict(on_failure))
+            verdict
+                .unwrap_or_else(|| default_verdict(on_failure))
+                .map(|()| rewritten)
         };
         verdicts.into_iter().map(decide).collect()
     }
@@ -190,16 +191,55 @@ impl WebhookState {
         OccupantLookup::new(self.occupants.get().map(Box::as_ref), deadline - half)
     }
 
-    /// Returns the service's verdicts, with `None` for the checks of a failed request.
+    /// Applies the decision on one of a check's questions. Of several rewrites, the first counts.
+    fn apply(
+        &self,
+        outcomes: &mut [Outcome],
+        checks: &[Check],
+        index: usize,
+        decision: Option<Decision>,
+    ) {
+        let Some((outcome, check)) = outcomes.get_mut(index).zip(checks.get(index)) else {
+            return;
+        };
+        let xml = match decision {
+            Some(Decision::Rewrite(xml)) if outcome.rewritten.is_none() => xml,
+            Some(Decision::Allow | Decision::Rewrite(_)) => return,
+            Some(Decision::Refuse(error)) => return outcome.combine(Some(Err(error))),
+            None => return outcome.combine(None),
+        };
+        let rewritten = match check {
+            Check::Stanza(stanza, _) => answers::rewrite(stanza, &xml, &self.xml_limits.get()),
+            Check::Registration(..) => Err("a registration cannot be rewritten"),
+        };
+        match rewritten {
+            Ok(stanza) => outcome.rewritten = Some(Box::new(stanza)),
+            // Whatever `on_failure` says: a user must not be able to bypass a filter with text that breaks it.
+            Err(problem) => {
+                tracing::warn!(problem, "webhook rewrite is invalid; the stanza is refused");
+                (self
+                    .metrics
+                    .requests
+                    .of(RequestKind::Check, RequestResult::Invalid))
+                .increment();
+                let error = StanzaError::new(Condition::InternalServerError);
+                outcome.combine(Some(Err(Box::new(
+                    error.with_text("the server cannot rewrite this"),
+                ))));
+            }
+        }
+    }
+
+    /// Returns the outcome of each check.
     async fn ask_in_batches(
         &self,
         endpoint: &Endpoint,
         checks: &[Check],
         mut contacts: StrangerLookup,
         deadline: Instant,
-    ) -> Vec<Option<HookVerdict>> {
+    ) -> Vec<Outcome> {
         let (config, now) = (&endpoint.config, self.clock.unix_millis());
-        let mut verdicts = vec![Some(Ok(())); checks.len()];
+        let mut verdicts = vec![Outcome::new(Some(Ok(()))); checks.len()];
         let (mut unasked, mut questions) = (checks.iter().enumerate(), VecDeque::<Question>::new());
         let mut max_bytes = config.batch_bytes;
         let mut lookup = self.occupant_lookup(deadline);
@@ -219,7 +259,7 @@ impl WebhookState {
                     bytes += size(&more);
                     questions.extend(more);
                 } else {
-                    combine(&mut verdicts, index, Some(too_large()));
+                    combine(&mut verdicts, index, Some(Err(too_large().into())));
                 }
             }
             let encoded = questions.iter().map(|it| &it.json);
@@ -233,7 +273,7 @@ impl WebhookState {
             let ask = async {
                 let _slot = endpoint.check_slots.acquire().await;
                 let response = endpoint.post(target, &request, self.clock.unix_seconds());
-                parse_answer(&read_body(response.await?).await?, &ids)
+                answers::parse_decisions(&read_body(response.await?).await?, &ids)
             };
             let answers = match self.attempt(RequestKind::Check, None, deadline, ask).await {
                 Ok(answers) => answers.into_iter().map(Some).collect(),
@@ -241,14 +281,14 @@ impl WebhookState {
                 Err(error) if error.status() != Some(StatusCode::PAYLOAD_TOO_LARGE) => {
                     vec![None; count]
                 }
-                Err(_) if count == 1 => vec![Some(too_large())],
+                Err(_) if count == 1 => vec![Some(Decision::Refuse(too_large().into()))],
                 Err(_) => {
                     max_bytes = size(questions.range(..count)) / 2;
                     continue;
                 }
             };
             for (question, answer) in questions.drain(..count).zip(answers) {
-                combine(&mut verdicts, question.check, answer);
+                self.apply(&mut verdicts, checks, question.check, answer);
             }
         }
         let unanswered = questions.iter().map(|it| it.check);
@@ -264,17 +304,29 @@ fn size(questions: impl IntoIterator<Item: Deref<Target = Question>>) -> usize {
 }
 
 /// The verdict on a stanza that is too large to check. It must not count as an outage, or padding would bypass the check.
-fn too_large() -> HookVerdict {
-    let error = StanzaError::new(Condition::PolicyViolation);
-    Err(Box::new(error.with_text("this is too large to be checked")))
+fn too_large() -> StanzaError {
+    StanzaError::new(Condition::PolicyViolation).with_text("this is too large to be checked")
 }
 
-/// Combines a verdict with the earlier ones of its check. A refusal outranks a failure (`None`), which outranks consent.
-fn combine(verdicts: &mut [Option<HookVerdict>], check: usize, verdict: Option<HookVerdict>) {
-    if let Some(earlier @ (None | Some(Ok(())))) = verdicts.get_mut(check)
-        && !matches!(verdict, Some(Ok(())))
-    {
-        *earlier = verdict;
+fn combine(outcomes: &mut [Outcome], check: usize, verdict: Option<HookVerdict>) {
+    if let Some(outcome) = outcomes.get_mut(check) {
+        outcome.combine(verdict);
+    }
+}
+
+impl Outcome {
+    fn new(verdict: Option<HookVerdict>) -> Self {
+        Self {
+            verdict,
+            rewritten: None,
+        }
+    }
+
+    /// Adds a refusal or a failure (`None`). A refusal outranks a failure, which outranks consent.
+    fn combine(&mut self, verdict: Option<HookVerdict>) {
+        if !matches!(self.verdict, Some(Err(_))) {
+            self.verdict = verdict;
+        }
     }
 }
 
@@ -288,24 +340,4 @@ fn default_verdict(on_failure: DefaultVerdict) -> HookVerdict {
             )))
         }
     }
-}
-
-/// Parses the service's answer into one verdict for each id.
-fn parse_answer(body: &[u8], ids: &[&str]) -> Result<Vec<HookVerdict>, RequestError> {
-    let answer: CheckAnswer = serde_json::from_slice(body)
-        .map_err(|_| RequestError::Invalid("expected a JSON object with the list \"refuse\""))?;
-    let mut verdicts = vec![Ok(()); ids.len()];
-    for Refusal { id, reason } in answer.refuse {
-        let found = ids.iter().zip(&mut verdicts).find(|(it, _)| **it == id);
-        let (_, verdict) = found.ok_or(RequestError::Invalid("it refuses an unknown id"))?;
-        let mut error = StanzaError::new(Condition::PolicyViolation);
-        if let Some(reason) = reason {
-            // JSON allows characters that would end the client's XML stream.
-            let is_allowed = |it: &char| !it.is_control() && !matches!(it, '\u{FFFE}' | '\u{FFFF}');
-            let text = reason.chars().filter(is_allowed).take(MAX_REASON_CHARS);
-            error = error.with_text(text.collect::<String>());
-        }
-        *verdict = Err(Box::new(error));
-    }
-    Ok(verdicts)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use reqwest::Url;
 use rookery_stanza::BareJid;
@@ -10,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::payload::EventType;
+use crate::served::{is_served_command, is_served_namespace};
 use crate::signature::SigningKeys;
 
 /// A stanza waits for at most two checks. Both must fit into the 10 seconds that a closing session has to unbind.
@@ -48,8 +50,26 @@ pub struct WebhooksConfig {
     pub timeout_seconds: u64,
     /// For how many seconds a failed request is retried. Its events are then dropped and counted.
     pub retry_seconds: u64,
-    /// Checks that can refuse a message or a registration.
+    /// Checks that can refuse or rewrite a message, and refuse a registration.
     pub check: WebhookCheckConfig,
+    /// An app's own IQ requests, which your service answers.
+    pub requests: WebhookRequestsConfig,
+}
+
+/// `[webhooks.requests]`: lets your HTTP service answer IQ requests that local users send to their own account, their
+/// host or a room. The key, CAs and hosts are those of `[webhooks]`. `check.concurrent_requests` applies separately.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
+pub struct WebhookRequestsConfig {
+    /// The `http://` or `https://` URL that receives the requests.
+    pub url: Option<String>,
+    /// The namespaces of the requests. They are advertised in service discovery. None may be one that the server answers.
+    pub namespaces: Vec<String>,
+    /// The nodes of the ad-hoc commands (XEP-0050) that the service answers.
+    pub commands: Vec<String>,
+    /// How many milliseconds the service may take, up to 3000. By default, `check.timeout_milliseconds`.
+    pub timeout_milliseconds: Option<u64>,
 }
 
 /// `[webhooks.check]`: asks your HTTP service before a client's message or registration takes effect. The key, CAs,
@@ -124,6 +144,7 @@ impl WebhooksConfig {
     pub fn validate(&self) -> Result<(), WebhooksConfigError> {
         parse_url("url", self.url.as_deref())?;
         parse_url("check.url", self.check.url.as_deref())?;
+        self.requests.validate()?;
         self.event_types()?;
         self.normalized_hosts()?;
         let problem = match (self.secret.as_str(), &self.secret_file) {
@@ -151,6 +172,11 @@ impl WebhooksConfig {
                 MAX_CHECK_TIMEOUT_MS,
             ),
             (
+                "requests.timeout_milliseconds",
+                self.requests.timeout_milliseconds.unwrap_or(1),
+                MAX_CHECK_TIMEOUT_MS,
+            ),
+            (
                 "check.concurrent_requests",
                 check.concurrent_requests as u64,
                 10_000,
@@ -171,8 +197,14 @@ impl WebhooksConfig {
         self.secret_file.iter().chain(&self.ca).cloned()
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.url.is_some() || self.check.url.is_some()
+    /// Whether any URL is set.
+    pub fn is_enabled(&self) -> bool {
+        self.url.is_some() || self.check.url.is_some() || self.requests.url.is_some()
+    }
+
+    pub(crate) fn request_timeout(&self) -> Duration {
+        let own = self.requests.timeout_milliseconds;
+        Duration::from_millis(own.unwrap_or(self.check.timeout_milliseconds))
     }
 
     /// The event types that `events` selects.
@@ -201,6 +233,43 @@ impl WebhooksConfig {
         };
         self.hosts.iter().map(normalize).collect()
     }
+}
+
+impl WebhookRequestsConfig {
+    fn validate(&self) -> Result<(), WebhooksConfigError> {
+        let has_url = parse_url("requests.url", self.url.as_deref())?.is_some();
+        if has_url == (self.namespaces.is_empty() && self.commands.is_empty()) {
+            let problem = if has_url {
+                "needs namespaces or commands"
+            } else {
+                "is missing"
+            };
+            return Err(WebhooksConfigError::new("requests.url", problem));
+        }
+        check_names("requests.namespaces", &self.namespaces, is_served_namespace)?;
+        check_names("requests.commands", &self.commands, is_served_command)
+    }
+}
+
+fn check_names(
+    key: &'static str,
+    names: &[String],
+    is_served: fn(&str) -> bool,
+) -> Result<(), WebhooksConfigError> {
+    for name in names {
+        let problem = if name.is_empty() || name.trim() != name || !rookery_xml::is_xml_text(name) {
+            "which is no usable name"
+        } else if is_served(name) {
+            "which the server answers itself"
+        } else {
+            continue;
+        };
+        return Err(WebhooksConfigError::new(
+            key,
+            format!("contains {name:?}, {problem}"),
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn parse_url(
@@ -235,6 +304,7 @@ impl Default for WebhooksConfig {
             timeout_seconds: 15,
             retry_seconds: 3600,
             check: WebhookCheckConfig::default(),
+            requests: WebhookRequestsConfig::default(),
         }
     }
 }
@@ -264,6 +334,14 @@ impl fmt::Debug for WebhooksConfig {
     }
 }
 
+impl fmt::Debug for WebhookRequestsConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WebhookRequestsConfig")
+            .field("namespaces", &self.namespaces)
+            .finish_non_exhaustive()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -285,6 +363,27 @@ mod tests {
             ("events", json!({"events": ["room", "roo"]})),
             ("hosts", json!({"hosts": ["a@example.org"]})),
             ("batch_events", json!({"batch_events": 0})),
+            ("requests.url", json!({"requests": {"namespaces": ["app"]}})),
+            (
+                "requests.url",
+                json!({"requests": {"url": "http://a/hunter2"}}),
+            ),
+            (
+                "requests.namespaces",
+                json!({"requests": {"url": "http://a", "namespaces": ["jabber:iq:roster"]}}),
+            ),
+            (
+                "requests.namespaces",
+                json!({"requests": {"url": "http://a", "namespaces": [""]}}),
+            ),
+            (
+                "requests.commands",
+                json!({"requests": {"url": "http://a", "commands": ["ping"]}}),
+            ),
+            (
+                "secret",
+                json!({"requests": {"url": "http://a", "commands": ["app"]}}),
+            ),
             (
                 "check.timeout_milliseconds",
                 json!({"check": {"timeout_milliseconds": 3001}}),

@@ -12,7 +12,7 @@ use reqwest::{Certificate, Client, ClientBuilder, Response, StatusCode, Url};
 use rookery_delivery::HookEvent;
 use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Jid, Stanza, StanzaType, ns};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use zeroize::Zeroizing;
 
 use crate::config::{WebhooksConfig, WebhooksConfigError, parse_url};
@@ -29,15 +29,26 @@ const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for connecting to a receiver of events.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Maximum requests of apps that are posted to one backend, or wait for that.
+const MAX_OPEN_REQUESTS: usize = 4096;
+
 /// One version of the settings, with its files loaded.
 pub(crate) struct Endpoint {
     pub(crate) config: WebhooksConfig,
     pub(crate) events: Option<Target>,
     pub(crate) check: Option<Target>,
     pub(crate) check_slots: Semaphore,
+    pub(crate) requests: Option<Target>,
+    pub(crate) request_slots: RequestSlots,
     types: Vec<EventType>,
     hosts: HashSet<String>,
     keys: SigningKeys,
+}
+
+/// Limits an app's requests apart from the checks and from other backends, so that a dead backend starves neither.
+pub(crate) struct RequestSlots {
+    open: Semaphore,
+    posted: Semaphore,
 }
 
 /// A URL, with the client that contacts it.
@@ -66,6 +77,14 @@ pub(crate) enum RequestError {
     },
     #[error("invalid answer: {0}")]
     Invalid(&'static str),
+}
+
+impl RequestSlots {
+    /// Waits for a slot. Fails at once if too many requests are open.
+    pub(crate) async fn acquire(&self) -> Result<[Option<SemaphorePermit<'_>>; 2], RequestError> {
+        let open = self.open.try_acquire().map_err(|_| RequestError::Timeout)?;
+        Ok([Some(open), self.posted.acquire().await.ok()])
+    }
 }
 
 impl Request {
@@ -126,6 +145,15 @@ impl Endpoint {
                 Duration::from_millis(config.check.timeout_milliseconds),
             )?,
             check_slots: Semaphore::new(config.check.concurrent_requests),
+            requests: target(
+                "requests.url",
+                config.requests.url.as_deref(),
+                config.request_timeout(),
+            )?,
+            request_slots: RequestSlots {
+                open: Semaphore::new(MAX_OPEN_REQUESTS),
+                posted: Semaphore::new(config.check.concurrent_requests),
+            },
             types: config.event_types()?,
             hosts: config.normalized_hosts()?.into_iter().collect(),
             keys: keys.map_err(|problem| WebhooksConfigError::new(key, problem))?,

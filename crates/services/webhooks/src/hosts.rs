@@ -7,7 +7,9 @@ use std::sync::Arc;
 use reqwest::Client;
 
 use crate::WebhookState;
-use crate::config::{WebhookCheckConfig, WebhooksConfig, WebhooksConfigError};
+use crate::config::{
+    WebhookCheckConfig, WebhookRequestsConfig, WebhooksConfig, WebhooksConfigError,
+};
 use crate::endpoint::{Endpoint, host_client};
 use crate::receiver::Receiver;
 use crate::sender::Sender;
@@ -23,6 +25,8 @@ pub struct HostWebhook {
     pub events: Vec<String>,
     /// Whether events include the content of messages.
     pub bodies: bool,
+    /// The requests that the host's own backend answers. Without a URL, they go to `url`.
+    pub requests: WebhookRequestsConfig,
 }
 
 /// The settings from which the hosts' receivers are built.
@@ -47,6 +51,7 @@ impl HostWebhook {
     }
 
     fn to_config(&self, shared: &WebhooksConfig) -> WebhooksConfig {
+        let has_requests = self.requests != WebhookRequestsConfig::default();
         WebhooksConfig {
             url: Some(self.url.clone()),
             secret: self.secret.clone(),
@@ -55,7 +60,15 @@ impl HostWebhook {
             events: self.events.clone(),
             hosts: Vec::new(),
             bodies: self.bodies,
-            check: WebhookCheckConfig::default(),
+            check: WebhookCheckConfig {
+                url: None,
+                ..shared.check
+            },
+            requests: WebhookRequestsConfig {
+                url: (self.requests.url.clone()).or_else(|| has_requests.then(|| self.url.clone())),
+                timeout_milliseconds: shared.requests.timeout_milliseconds,
+                ..self.requests.clone()
+            },
             ..*shared
         }
     }

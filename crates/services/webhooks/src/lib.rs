@@ -1,11 +1,13 @@
-//! Webhooks: sends events to a provider's HTTP service, and asks it to check messages and registrations.
+//! Webhooks: sends events to a provider's HTTP service, asks it to check messages and registrations, and lets it
+//! answer an app's own requests.
 //!
-//! [`Webhooks`] is the adapter of the port [`HookHandler`]. `content`, `payload`, `signature` and `queue` do no I/O. The
+//! [`Webhooks`] is the adapter of the port [`HookHandler`]. `content`, `payload`, `answers`, `signature` and `queue` do no I/O. The
 //! provider and each of the `hosts` with a webhook have a `receiver`, whose `sender` sends the queued events. `check`
-//! sends the checks. Both use an `endpoint`.
+//! sends the checks, and `requests` the requests. All use an `endpoint`.
 //!
 //! This crate does not know sessions, accounts, rooms or the cluster. Each node sends its own events.
 
+mod answers;
 mod check;
 mod config;
 mod content;
@@ -17,7 +19,9 @@ mod payload;
 mod queue;
 mod receiver;
 mod recipients;
+mod requests;
 mod sender;
+mod served;
 mod signature;
 
 use std::collections::{BTreeMap, HashMap};
@@ -30,16 +34,22 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use rookery_delivery::{HookEvent, HookHandler, HookVerdict, Hooks, StanzaOrigin};
+use rookery_delivery::{
+    AppRequest, AppRequestKinds, HookEvent, HookHandler, HookVerdict, Hooks, RequestTarget,
+    StanzaOrigin, StanzaVerdict,
+};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
+use rookery_xml::XmlLimits;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use check::Check;
-pub use config::{DefaultVerdict, WebhookCheckConfig, WebhooksConfig, WebhooksConfigError};
+pub use config::{
+    DefaultVerdict, WebhookCheckConfig, WebhookRequestsConfig, WebhooksConfig, WebhooksConfigError,
+};
 use endpoint::{Endpoint, RequestError};
 use hosts::HostSettings;
 pub use hosts::HostWebhook;
@@ -49,9 +59,12 @@ use receiver::Receiver;
 pub use recipients::{RecipientFinder, RecipientKind};
 use recipients::{Recipients, StrangerLookup};
 use sender::Sender;
+pub use served::{is_served_command, is_served_namespace};
 
 /// Limit of clients that wait for a check. Further checks fail at once.
 const MAX_TASKS: usize = 16_384;
+/// Limit of the open requests of all backends. Further ones fail at once.
+const MAX_REQUEST_TASKS: usize = 65_536;
 /// Limit of receivers. It is above the limit of hosts.
 const MAX_SENDERS: usize = 1 << 18;
 
@@ -69,6 +82,7 @@ struct WebhookState {
     sends_events: AtomicBool,
     checks_messages: AtomicBool,
     checks_incoming: AtomicBool,
+    answers_requests: AtomicBool,
     shares_rooms: AtomicBool,
     occupants: OnceLock<Box<dyn OccupantFinder>>,
     recipients: OnceLock<Arc<Recipients>>,
@@ -77,6 +91,9 @@ struct WebhookState {
     is_stopping: AtomicBool,
     senders: TaskScope,
     scope: TaskScope,
+    request_scope: TaskScope,
+    /// The limits of a client's stanza, which also hold for the service's XML.
+    xml_limits: ReloadableSettings<XmlLimits>,
     clock: Clock,
     metrics: WebhookMetrics,
 }
@@ -104,12 +121,15 @@ impl Webhooks {
             sends_events: AtomicBool::new(false),
             checks_messages: AtomicBool::new(false),
             checks_incoming: AtomicBool::new(false),
+            answers_requests: AtomicBool::new(false),
             shares_rooms: AtomicBool::new(false),
             occupants: OnceLock::new(),
             recipients: OnceLock::new(),
             emptied: Notify::new(),
             is_stopping: AtomicBool::new(false),
             senders: TaskScope::new("webhook senders", runtime.clone(), MAX_SENDERS),
+            request_scope: TaskScope::new("webhook requests", runtime.clone(), MAX_REQUEST_TASKS),
+            xml_limits: ReloadableSettings::default(),
             scope: TaskScope::new("webhooks", runtime, MAX_TASKS),
             clock,
             metrics: WebhookMetrics::register(registry),
@@ -144,6 +164,11 @@ impl Webhooks {
         }
     }
 
+    /// Sets the limits for the XML of rewrites and replies.
+    pub fn set_xml_limits(&self, limits: XmlLimits) {
+        self.0.xml_limits.set(limits);
+    }
+
     /// Declares that all hosts share one room service, so that no host's own webhook gets its events.
     pub fn set_shared_rooms(&self, is_shared: bool) {
         self.0.shares_rooms.store(is_shared, Ordering::Relaxed);
@@ -166,6 +191,15 @@ impl Webhooks {
         settings.apply(&self.0);
         let sends_events = settings.config.url.is_some() || !settings.webhooks.is_empty();
         self.0.sends_events.store(sends_events, Ordering::Relaxed);
+        let mut requests = settings
+            .webhooks
+            .values()
+            .map(|it| &it.requests)
+            .chain([&settings.config.requests]);
+        let has_backend = requests.any(|it| !it.namespaces.is_empty() || !it.commands.is_empty());
+        self.0
+            .answers_requests
+            .store(has_backend, Ordering::Relaxed);
     }
 
     /// The handle for the parts of the server that report events and request checks.
@@ -191,6 +225,7 @@ impl Webhooks {
             .map_or_else(|_| queued(), |()| 0);
         state.senders.cancel().await;
         state.scope.cancel().await;
+        state.request_scope.cancel().await;
         unsent
     }
 }
@@ -242,8 +277,9 @@ impl WebhookState {
         let monitor = match kind {
             RequestKind::Events => Some(&self.metrics.event_monitor),
             RequestKind::Check => Some(&self.metrics.check_monitor),
+            RequestKind::Request => Some(&self.metrics.request_monitor),
             // A tenant's receiver is not the provider's to repair.
-            RequestKind::HostEvents => None,
+            RequestKind::HostEvents | RequestKind::HostRequest => None,
         };
         match (monitor, &result) {
             (Some(monitor), Ok(_)) => monitor.succeeded(),
@@ -294,8 +330,8 @@ impl HookHandler for Webhooks {
         &self,
         stanzas: Vec<Stanza>,
         origin: StanzaOrigin,
-    ) -> BoxFuture<'static, Vec<HookVerdict>> {
-        let mut verdicts = vec![Ok(()); stanzas.len()];
+    ) -> BoxFuture<'static, Vec<StanzaVerdict>> {
+        let mut verdicts = vec![Ok(None); stanzas.len()];
         let Some(endpoint) = self.0.provider.endpoint().filter(|it| it.check.is_some()) else {
             return ready(verdicts).boxed();
         };
@@ -339,7 +375,28 @@ impl HookHandler for Webhooks {
         let (deadline, strangers) = self.0.start_checks(&endpoint);
         let checks = vec![Check::Registration(account, address)];
         let answers = Arc::clone(&self.0).check(endpoint, checks, strangers, deadline);
-        answers.map(|it| it.into_iter().collect()).boxed()
+        answers
+            .map(|it| it.into_iter().try_for_each(|it| it.map(drop)))
+            .boxed()
+    }
+
+    fn app_request_kinds(&self, target: RequestTarget<'_>) -> AppRequestKinds {
+        let mut kinds = AppRequestKinds::default();
+        for backend in self.0.backends(target) {
+            let config = &backend.endpoint.config.requests;
+            kinds.namespaces.extend(config.namespaces.iter().cloned());
+            kinds.commands.extend(config.commands.iter().cloned());
+        }
+        kinds
+    }
+
+    fn is_app_request(&self, request: &Stanza, target: RequestTarget<'_>) -> bool {
+        self.0.answers_requests.load(Ordering::Relaxed)
+            && self.0.backend_of(request, target).is_some()
+    }
+
+    fn answer(&self, request: AppRequest) -> BoxFuture<'static, Option<Stanza>> {
+        Arc::clone(&self.0).answer(request).boxed()
     }
 }
 

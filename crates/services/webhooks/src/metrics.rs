@@ -16,6 +16,10 @@ label! {
         HostEvents = "host_events",
         /// A batch of checks.
         Check = "check",
+        /// An app's request.
+        Request = "request",
+        /// An app's request for a host's own backend.
+        HostRequest = "host_request",
     }
 }
 
@@ -30,7 +34,7 @@ label! {
         Timeout = "timeout",
         /// The status was not 2xx.
         Status = "status",
-        /// The answer to a check was too large or malformed.
+        /// The answer to a check or request was too large or malformed.
         Invalid = "invalid",
     }
 }
@@ -54,6 +58,8 @@ label! {
     pub(crate) enum CheckResult("result") {
         /// The service allowed it.
         Allowed = "allowed",
+        /// The service replaced its payload.
+        Rewritten = "rewritten",
         /// The service refused it.
         Refused = "refused",
         /// `webhooks.check.on_failure` decided.
@@ -64,6 +70,7 @@ label! {
 pub(crate) struct WebhookMetrics {
     pub(crate) check_monitor: FaultMonitor,
     pub(crate) event_monitor: FaultMonitor,
+    pub(crate) request_monitor: FaultMonitor,
     pub(crate) events: CounterFamily<EventType>,
     pub(crate) dropped: CounterFamily<DropReason>,
     pub(crate) dropped_for_hosts: CounterFamily<DropReason>,
@@ -78,8 +85,9 @@ pub(crate) struct WebhookMetrics {
 impl WebhookMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
-check_monitor: FaultMonitor::of(registry, Fault::WebhookChecks),
-event_monitor: FaultMonitor::of(registry, Fault::WebhookEvents),
+            check_monitor: FaultMonitor::of(registry, Fault::WebhookChecks),
+            event_monitor: FaultMonitor::of(registry, Fault::WebhookEvents),
+            request_monitor: FaultMonitor::of(registry, Fault::WebhookRequests),
             events: registry.counters("webhook_events_total", "Events that passed the webhook filters, by type."),
             dropped: registry.counters("webhook_events_dropped_total", "Events that the webhook service will never get, by reason."),
             dropped_for_hosts: registry.counters("webhook_host_events_dropped_total", "Events that a host's own webhook will never get, by reason."),
@@ -88,7 +96,7 @@ event_monitor: FaultMonitor::of(registry, Fault::WebhookEvents),
             requests: registry.counters2("webhook_requests_total", "Requests to the webhook service, by kind and result."),
             durations: registry.histograms("webhook_request_duration_seconds", "Duration of requests to the webhook service, by kind."),
             checks: registry.counters("webhook_checks_total", "Webhook checks of stanzas and registrations, by result. A failed check gets the default verdict."),
-            waiting_clients: registry.gauge("webhook_waiting_clients", "Clients and remote senders that wait for a webhook check."),
+            waiting_clients: registry.gauge("webhook_waiting_clients", "Clients and remote senders that wait for a webhook check, and apps' requests that wait for a backend."),
         }
     }
 }

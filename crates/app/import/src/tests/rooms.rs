@@ -121,6 +121,7 @@ fn unreadable_access_options_close_the_room() {
         let new = NewServer::new();
         new.import(&with_room(options, None)).unwrap();
         let shared = SharedRoomConfig {
+            hooks: rookery_delivery::Hooks::default(),
             config: ReloadableSettings::default(),
             secret: Vec::new(),
             searchable: DomainSet::default(),

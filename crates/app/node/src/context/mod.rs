@@ -83,6 +83,7 @@ pub fn features(
     administration: ServiceAdministration,
 ) -> Result<InstalledFeatures, NodeError> {
     let mut registry = rookery_extension::FeatureRegistry::new();
+    registry.app_requests(parts.accounts.hooks().clone());
     for feature in rookery_features::catalog(settings, parts) {
         registry.install(feature);
     }
@@ -119,7 +120,7 @@ impl NodeContext {
             DeliveryMetrics::of(&registry).traces,
         );
         let built_in = BuiltInServices::prepare(&config, &hosts, &clock, &control, &registry);
-        let servers = FederationService::prepare(&config.federation, &registry);
+        let servers = FederationService::prepare(&config.federation, &registry, &Clock::system());
         let components = components::load(&config, &hosts.table.get(), &registry)?;
         let others: [Arc<dyn DomainService>; 2] =
             [Arc::new(components.clone()), Arc::new(built_in.sip.clone())];

@@ -256,11 +256,18 @@ fn in_file(host: &str) -> AdminError {
 }
 
 fn check_webhook(webhook: &WebhookSettings) -> AdminResult<()> {
-    let events = webhook.events.concat();
+    let requests_url = webhook
+        .requests_url
+        .clone()
+        .map(|it| it.0)
+        .unwrap_or_default();
     for (field, text) in [
         ("url", &webhook.url.0),
         ("secret", &webhook.secret.0),
-        ("events", &events),
+        ("events", &webhook.events.concat()),
+        ("requests_url", &requests_url),
+        ("namespaces", &webhook.namespaces.concat()),
+        ("commands", &webhook.commands.concat()),
     ] {
         if text.len() > MAX_OPTION_BYTES {
             return Err(AdminError::invalid(
@@ -270,7 +277,10 @@ fn check_webhook(webhook: &WebhookSettings) -> AdminResult<()> {
         }
     }
     let checked = to_host_webhook(webhook).validate();
-    checked.map_err(|error| AdminError::invalid(error.key(), error.problem()))
+    checked.map_err(|error| {
+        let field = error.key().replace("requests.url", "requests_url");
+        AdminError::invalid(field.trim_start_matches("requests."), error.problem())
+    })
 }
 
 fn parse_options(

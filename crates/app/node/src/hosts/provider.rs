@@ -13,7 +13,7 @@ use rookery_identity::WrappingKeys;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::record::VersionedRecord as _;
-use rookery_webhooks::HostWebhook;
+use rookery_webhooks::{HostWebhook, WebhookRequestsConfig};
 
 /// The first character of all names, which no domain has.
 pub(super) const PREFIX: char = '@';
@@ -66,6 +66,12 @@ struct WebhookProto {
     events: Vec<String>,
     #[prost(bool, tag = "4")]
     bodies: bool,
+    #[prost(string, optional, tag = "5")]
+    requests_url: Option<String>,
+    #[prost(string, repeated, tag = "6")]
+    namespaces: Vec<String>,
+    #[prost(string, repeated, tag = "7")]
+    commands: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -144,6 +150,9 @@ impl ProviderSettings {
                     secret: Secret(String::from_utf8_lossy(&secret).into_owned()),
                     events: stored.events,
                     bodies: stored.bodies,
+                    requests_url: stored.requests_url.map(Secret),
+                    namespaces: stored.namespaces,
+                    commands: stored.commands,
                 });
                 if !keys.is_current(&stored.secret) {
                     let change = PolicyChange::Webhook(policy.webhook.clone());
@@ -199,6 +208,9 @@ impl ProviderWrite {
                     secret: secret.map_err(|error| StoreError::Unavailable(error.to_string()))?,
                     events: webhook.events,
                     bodies: webhook.bodies,
+                    requests_url: webhook.requests_url.map(|it| it.0),
+                    namespaces: webhook.namespaces,
+                    commands: webhook.commands,
                 };
                 (WEBHOOK, Some(proto.to_record()))
             }
@@ -288,6 +300,12 @@ pub(super) fn to_host_webhook(settings: &WebhookSettings) -> HostWebhook {
         secret: settings.secret.0.clone(),
         events: settings.events.clone(),
         bodies: settings.bodies,
+        requests: WebhookRequestsConfig {
+            url: settings.requests_url.clone().map(|it| it.0),
+            namespaces: settings.namespaces.clone(),
+            commands: settings.commands.clone(),
+            timeout_milliseconds: None,
+        },
     }
 }
 

@@ -76,6 +76,7 @@ faults! {
     PushService = Push, "service", "a push service refuses notifications or does not answer";
     WebhookEvents = Webhooks, "events", "the webhook service does not accept events";
     WebhookChecks = Webhooks, "checks", "the webhook service does not answer checks";
+    WebhookRequests = Webhooks, "requests", "the webhook service does not answer apps' requests";
     Directory = Directories, "unavailable", "a directory is unavailable";
     Component = Components, "not_connected", "a component is not connected";
     Backup = Backups, "too_old", "the last backup is too old";

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use rookery_delivery::{
-    FlowControlPermit, HookVerdict, SenderCredit, ServiceStanzaSink, StanzaAndByteCount,
+    FlowControlPermit, SenderCredit, ServiceStanzaSink, StanzaAndByteCount, StanzaOrigin,
+    StanzaVerdict,
 };
-use rookery_extension::{address_to_home, unwrap_privileged};
+use rookery_extension::{address_to_home, unwrap_privileged, wrap_privileged};
 use rookery_stanza::{Condition, IqType, Stanza, StanzaType, ns};
 
 use crate::listener_context::ComponentListenerContext;
@@ -80,7 +81,7 @@ impl PrivilegedGate {
         // The check is a task of its own, so that its stanzas outlive the connection.
         let (turn, check) = (
             self.checks.take(load(1), since),
-            listener.hooks.check_stanzas(inner),
+            (listener.hooks).check_stanzas_from(inner, StanzaOrigin::default()),
         );
         let (checked, inlet) = (batch.clone(), Arc::clone(&listener.inlet));
         let task = async move {
@@ -96,14 +97,23 @@ impl PrivilegedGate {
 
 impl UnwrappedBatch {
     /// Routes the stanzas, or the errors of the refused ones. `verdicts` has one entry for each wrapper, or none.
-    fn route(self, verdicts: impl IntoIterator<Item = HookVerdict>, inlet: &dyn ServiceStanzaSink) {
+    fn route(
+        self,
+        verdicts: impl IntoIterator<Item = StanzaVerdict>,
+        inlet: &dyn ServiceStanzaSink,
+    ) {
         let mut verdicts = verdicts.into_iter();
         let routed = self.stanzas.into_iter().filter_map(|(mut stanza, inner)| {
             let Some(inner) = inner else {
                 return Some(stanza);
             };
-            if let Some(Err(error)) = verdicts.next() {
-                return stanza.error_reply(&error);
+            match verdicts.next() {
+                Some(Err(error)) => return stanza.error_reply(&error),
+                Some(Ok(Some(rewritten))) => {
+                    stanza.retain(|_| false);
+                    stanza.append(wrap_privileged(&rewritten));
+                }
+                Some(Ok(None)) | None => {}
             }
             // On a detour through the host, the component's next message to the account would overtake this one.
             if !stanza.is_request() {

@@ -18,6 +18,7 @@ use rookery_stanza::{Condition, Stanza, StanzaError, StanzaType, StoredMessageId
 use rookery_telemetry::span;
 use rookery_xml::Element;
 
+use crate::app_requests::OpenAppRequests;
 use crate::catch_up::CatchUp;
 use crate::checks::UncheckedStanzas;
 use crate::client_state::InactiveClientFilter;
@@ -82,6 +83,8 @@ pub struct SessionActor {
     pub(crate) occupant_positions: Option<Box<OccupantPositions>>,
     /// The stanzas behind the running webhook check; `None` if there is none.
     pub(crate) unchecked: Option<Box<UncheckedStanzas>>,
+    /// Set while the backend has yet to answer a request.
+    pub(crate) app_requests: Option<Box<OpenAppRequests>>,
     /// Set while the client has requests that are open or must wait.
     pub(crate) paced: Option<Box<PacedInput>>,
     pub(crate) is_logout_reported: bool,
@@ -153,6 +156,7 @@ impl SessionActor {
                 in_flight: None,
                 occupant_positions: None,
                 unchecked: None,
+                app_requests: None,
                 paced: None,
                 is_logout_reported: false,
                 positions: LastDeliveredMessageIds::default(),
@@ -300,13 +304,14 @@ impl SessionActor {
     /// IQ responses are retried instead, because the requester would otherwise never get a response (RFC 6120 §8.2.3).
     pub(crate) fn submit_to_home(
         &mut self,
-        stanzas: Vec<Stanza>,
+        mut stanzas: Vec<Stanza>,
         permit: FlowControlPermit,
         ctx: &mut Context<Self>,
     ) {
         let Some(key) = self.session.key() else {
             return;
         };
+        self.open_app_requests(&mut stanzas, ctx);
         let spare = stanzas.iter().any(is_iq_response).then(|| permit.clone());
         let Err(refused) = self.shared.homes.submit(&key, stanzas, permit) else {
             return;
@@ -337,7 +342,8 @@ impl SessionActor {
     }
 
     /// Sends replies that the session generated itself.
-    fn send_own_replies(&mut self, replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
+    fn send_own_replies(&mut self, mut replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
+        Self::take_probe_answers(&mut replies, ctx);
         self.observe_output(&replies);
         self.close_requests(&replies);
         if self.reserve_for_replies(&replies, ctx) {
@@ -396,6 +402,10 @@ impl SessionActor {
         mut batch: Vec<SessionDelivery>,
         ctx: &mut Context<Self>,
     ) {
+        let probes = Self::take_probe_answers(&mut batch, ctx);
+        if probes > 0 {
+            self.budget.release(probes);
+        }
         self.drop_duplicates(&mut batch, ctx);
         self.observe_output(&batch);
         self.close_requests(&batch);

@@ -89,6 +89,9 @@ impl SessionActor {
         for stanza in stanzas {
             let has_rooms = |domain: &str| self.shared.homes.has_rooms(domain);
             let mut waiting = WaitingStanza::new(stanza, &key.jid, &config, has_rooms);
+            if self.shared.app_request_target(&waiting.stanza).is_some() {
+                waiting.assign_to_backend();
+            }
             waiting.number = numbers.next();
             paced.pacer.push(waiting);
         }
@@ -97,6 +100,11 @@ impl SessionActor {
     pub(crate) fn waiting_stanzas(&self) -> impl Iterator<Item = &Stanza> {
         let waiting = self.paced.iter().flat_map(|it| it.pacer.waiting());
         waiting.map(|it| &it.stanza)
+    }
+
+    pub(crate) fn take_waiting_app_requests(&mut self) -> Vec<Stanza> {
+        let paced = self.paced.as_mut();
+        paced.map_or_else(Vec::new, |it| it.pacer.take_for_backend())
     }
 
     pub(crate) fn waiting_bytes(&self) -> usize {

@@ -20,6 +20,9 @@ const URGENT_SILENT_AFTER: Duration = Duration::from_secs(2);
 /// When an unanswered request is forgotten.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The responder of an app's own requests. It counts as overdue from the start, so it delays no other request.
+pub(super) const BACKEND: u64 = 0;
+
 /// What a request expects.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExpectedAnswer {
@@ -120,7 +123,7 @@ impl OpenRequests {
         } in &self.0
         {
             if now - *sent < OVERDUE_AFTER {
-                sums.recent += answer.bytes;
+                sums.add_new(*answer);
                 continue;
             }
             let overdue = sums.overdue.entry(answer.responder).or_default();
@@ -134,6 +137,13 @@ impl OpenRequests {
 }
 
 impl Reservations {
+    pub(super) fn add_new(&mut self, answer: ExpectedAnswer) {
+        match answer.responder {
+            BACKEND => self.overdue.entry(BACKEND).or_default().all += answer.bytes,
+            _ => self.recent += answer.bytes,
+        }
+    }
+
     pub(super) fn overdue(&self, responder: u64) -> OverdueBytes {
         self.overdue.get(&responder).copied().unwrap_or_default()
     }

@@ -12,7 +12,7 @@ use rookery_stanza::{IqType, Jid, Stanza, StanzaType, ns};
 use tokio::time::Instant;
 
 use super::is_join;
-use super::open::{ExpectedAnswer, OpenRequests, Reservations, exchange_key, hash};
+use super::open::{BACKEND, ExpectedAnswer, OpenRequests, Reservations, exchange_key, hash};
 use crate::config::SessionConfig;
 
 /// Maximum waiting stanzas. `session.max_in_flight_bytes` limits their size.
@@ -173,6 +173,17 @@ impl WaitingStanza {
         }
     }
 
+    /// Marks a request that the provider's backend answers. No other stanza waits for it.
+    pub(super) fn assign_to_backend(&mut self) {
+        if let Some(answer) = &mut self.answer {
+            answer.responder = BACKEND;
+        }
+    }
+
+    fn is_for_backend(&self) -> bool {
+        self.answer.is_some_and(|it| it.responder == BACKEND)
+    }
+
     pub(super) fn is_query(&self) -> bool {
         self.role == Role::Query
     }
@@ -183,7 +194,8 @@ impl WaitingStanza {
 
     /// Whether the stanza must not wait long for a silent responder, because it is no request or blocks all later stanzas.
     fn is_urgent(&self) -> bool {
-        self.answer.is_none() || self.recipient.is_none() && !self.is_query()
+        self.answer.is_none()
+            || self.recipient.is_none() && !self.is_query() && !self.is_for_backend()
     }
 }
 
@@ -191,6 +203,9 @@ impl WaitingStanza {
 
 impl Barriers {
     fn add(&mut self, it: &WaitingStanza) {
+        if it.is_for_backend() {
+            return;
+        }
         *self.recipients.entry(it.recipient).or_default() |= !it.is_answered_here();
         self.has_change |= it.role == Role::Change;
         self.has_non_request |= it.answer.is_none();
@@ -240,6 +255,18 @@ impl RequestPacer {
         std::mem::take(&mut self.waiting)
     }
 
+    /// Removes and returns the waiting requests for the backend.
+    pub(super) fn take_for_backend(&mut self) -> Vec<Stanza> {
+        let (taken, kept): (Vec<_>, Vec<_>) = self
+            .take_all()
+            .into_iter()
+            .partition(WaitingStanza::is_for_backend);
+        for it in kept {
+            self.push(it);
+        }
+        taken.into_iter().map(|it| it.stanza).collect()
+    }
+
     /// Keeps only the queries that no other stanza must follow. Returns the rest in order, and takes the kept ones' numbers.
     pub(super) fn release_without_connection(&mut self) -> (Vec<WaitingStanza>, Vec<u64>) {
         let (mut followed, mut kept, mut released) = (HashSet::new(), Vec::new(), Vec::new());
@@ -279,7 +306,7 @@ impl RequestPacer {
                 && next.answer.is_none_or(|answer| {
                     let silent = reserved.overdue(answer.responder).silent;
                     if has_room(answer, &reserved, capacity.unread, config) {
-                        reserved.recent += answer.bytes;
+                        reserved.add_new(answer);
                         self.open.insert(answer, now);
                         return true;
                     }

@@ -4,6 +4,8 @@ mod accounts;
 mod checks;
 mod events;
 mod refusals;
+mod requests;
+mod rewrites;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

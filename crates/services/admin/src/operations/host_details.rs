@@ -127,6 +127,13 @@ pub(super) struct HostDetails {
     webhook_url: Option<String>,
     webhook_events: Vec<String>,
     webhook_bodies: bool,
+    /// Shown like `webhook_url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    webhook_requests_url: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    webhook_namespaces: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    webhook_commands: Vec<String>,
     /// The SCRAM mechanisms that an import or `set_host_scram` has turned off.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     withheld_scram: Vec<String>,
@@ -180,6 +187,11 @@ impl Operation for ShowHost {
             webhook_url: webhook.filter(|_| is_provider).map(|it| it.url.0.clone()),
             webhook_events: webhook.map(|it| it.events.clone()).unwrap_or_default(),
             webhook_bodies: webhook.is_some_and(|it| it.bodies),
+            webhook_requests_url: webhook
+                .filter(|_| is_provider)
+                .and_then(|it| Some(it.requests_url.clone()?.0)),
+            webhook_namespaces: webhook.map(|it| it.namespaces.clone()).unwrap_or_default(),
+            webhook_commands: webhook.map(|it| it.commands.clone()).unwrap_or_default(),
             source: if settings.is_stored { "store" } else { "file" }.to_owned(),
             withheld_scram: withheld.names().map(str::to_owned).collect(),
             services: settings.services,

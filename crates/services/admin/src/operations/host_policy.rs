@@ -105,7 +105,7 @@ impl Operation for SetHostQuotas {
     }
 }
 
-/// Send a host's events to a URL of its own, besides the server's webhook.
+/// Send a host's events to a URL of its own, besides the server's webhook, and let it answer the host's apps.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SetHostWebhook {
@@ -122,6 +122,16 @@ pub(super) struct SetHostWebhook {
     /// Include the content of messages.
     #[serde(default)]
     bodies: bool,
+    /// The namespaces of the IQ requests that the host's backend answers.
+    #[serde(default)]
+    #[schemars(extend("x-audit" = true))]
+    namespaces: Vec<String>,
+    /// The nodes of the ad-hoc commands that it answers.
+    #[serde(default)]
+    #[schemars(extend("x-audit" = true))]
+    commands: Vec<String>,
+    /// The URL that receives those requests. By default, `url`.
+    requests_url: Option<String>,
 }
 
 /// The webhook is stored and in effect.
@@ -152,6 +162,9 @@ impl Operation for SetHostWebhook {
             secret: secret.clone(),
             events: self.events,
             bodies: self.bodies,
+            requests_url: self.requests_url.map(Secret),
+            namespaces: self.namespaces,
+            commands: self.commands,
         };
         Ok(WebhookChanged {
             changed: change(cx, &host, vec![PolicyChange::Webhook(Some(webhook))]).await?,

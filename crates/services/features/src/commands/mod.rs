@@ -56,6 +56,21 @@ fn is_own(context: &IqContext<'_>) -> bool {
     account.domain() == context.host.name() && account.local().is_some()
 }
 
+/// The name of a command. One that the provider's backend answers is named after its node.
+fn name_of(node: &str, context: &IqContext<'_>) -> Option<String> {
+    let own = context
+        .features
+        .command(node)
+        .map(|it| it.name().to_owned());
+    own.or_else(|| {
+        context
+            .features
+            .app_request_kinds(context.host)
+            .commands
+            .take(node)
+    })
+}
+
 impl IqHandler for AdHocCommandsFeature {
     type Request = AdHocCommandRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
@@ -124,9 +139,9 @@ impl HostDiscoNodes for AdHocCommandsFeature {
     /// Answers disco#info for the command list node and for the node of each command (§2.2).
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
         let (kind, name) = if node == ns::COMMANDS {
-            ("command-list", "Commands")
+            ("command-list", "Commands".to_owned())
         } else {
-            ("command-node", context.features.command(node)?.name())
+            ("command-node", name_of(node, context)?)
         };
         let identity = Element::new("identity", ns::DISCO_INFO)
             .with_attribute("category", "automation")
@@ -143,7 +158,7 @@ impl HostDiscoNodes for AdHocCommandsFeature {
         let items = Element::new("query", ns::DISCO_ITEMS).with_attribute("node", node.to_owned());
         if node != ns::COMMANDS {
             // disco#items on the node of a single command returns an empty list.
-            return context.features.command(node).map(|_| items);
+            return name_of(node, context).map(|_| items);
         }
         if !is_own(context) {
             return Some(items);
@@ -153,11 +168,14 @@ impl HostDiscoNodes for AdHocCommandsFeature {
             .features
             .commands()
             .filter(|it| it.is_allowed(context));
-        Some(commands.fold(items, |items, command| {
+        let commands = commands.map(|it| (it.node().to_owned(), it.name().to_owned()));
+        let of_app = context.features.app_request_kinds(context.host).commands;
+        let commands = commands.chain(of_app.into_iter().map(|node| (node.clone(), node)));
+        Some(commands.fold(items, |items, (node, name)| {
             let item = Element::new("item", ns::DISCO_ITEMS)
                 .with_attribute("jid", context.host.name().to_owned())
-                .with_attribute("node", command.node())
-                .with_attribute("name", command.name());
+                .with_attribute("node", node)
+                .with_attribute("name", name);
             items.with_child(item)
         }))
     }

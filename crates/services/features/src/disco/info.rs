@@ -22,6 +22,7 @@ pub(crate) fn of_host(host: &VirtualHost, features: &InstalledFeatures) -> Eleme
             .flat_map(|spec| spec.host_features)
             .chain(allowed),
     );
+    add_app_features(&mut info, host, features);
     let forms = specs.iter().flat_map(|spec| spec.host_forms);
     for form in forms.filter_map(|form| form(host)) {
         info.push(form.to_element());
@@ -35,13 +36,27 @@ pub(crate) fn of_account(host: &VirtualHost, features: &InstalledFeatures) -> El
     let allowed = specs
         .iter()
         .flat_map(|spec| (spec.conditional_account_features)(host));
-    of(
+    let mut info = of(
         specs.iter().flat_map(|spec| spec.account_identities),
         specs
             .iter()
             .flat_map(|spec| spec.account_features)
             .chain(allowed),
-    )
+    );
+    add_app_features(&mut info, host, features);
+    info
+}
+
+/// Adds the namespaces that the provider's backend answers.
+fn add_app_features(info: &mut Element, host: &VirtualHost, features: &InstalledFeatures) {
+    for namespace in features.app_request_kinds(host).namespaces {
+        if !info
+            .children()
+            .any(|it| it.attribute("var") == Some(&namespace))
+        {
+            info.push(Element::new("feature", ns::DISCO_INFO).with_attribute("var", namespace));
+        }
+    }
 }
 
 /// Builds a reply without duplicate identities or features, which would make it ill-formed (XEP-0115 §5.4).

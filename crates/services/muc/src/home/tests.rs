@@ -55,6 +55,7 @@ fn send_message(home: &mut TestLoadedRoom, name: &str, now: u64) {
 
 fn new_home() -> TestLoadedRoom {
     let rules = SharedRoomConfig {
+        hooks: rookery_delivery::Hooks::default(),
         config: ReloadableSettings::new(MucConfig {
             max_occupants: 100,
             max_affiliations: 100,

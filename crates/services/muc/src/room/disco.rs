@@ -1,5 +1,8 @@
 //! XEP-0045 §6.4, §6.5 and §7.12: service discovery for a room.
 
+use std::collections::BTreeSet;
+
+use rookery_delivery::RequestTarget;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Condition, Jid, StanzaError, ns as names};
@@ -93,10 +96,20 @@ impl Room {
             |var: &str| var.starts_with("urn:xmpp:mam:") || var == names::FULL_TEXT_SEARCH;
         let features = features.filter(|var| self.access.has_archive() || !is_of_archive(var));
         let query = Element::new("query", names::DISCO_INFO).with_child(identity);
+        let features = features.map(str::to_owned).chain(self.app_namespaces());
         let query = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", names::DISCO_INFO).with_attribute("var", var))
         });
         Ok(query.with_child(self.room_info_form(from).to_element()))
+    }
+
+    /// The namespaces that the provider's backend answers for the room.
+    fn app_namespaces(&self) -> BTreeSet<String> {
+        let target = RequestTarget::Rooms(self.jid.domain());
+        self.shared_config
+            .hooks
+            .app_request_kinds(target)
+            .namespaces
     }
 
     /// Builds the `muc#roominfo` form for the room's disco#info response (XEP-0045 §16.5.4).

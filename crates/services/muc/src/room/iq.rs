@@ -1,12 +1,15 @@
 //! IQs to a room and between its occupants (XEP-0045 §17.4), including self-ping (XEP-0410).
 
+use rookery_delivery::RoomStanding;
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery};
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
+use rookery_xml::Element;
 
 use super::step::{RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
+use crate::affiliation::Affiliation;
 use crate::ns;
 
 impl Room {
@@ -63,6 +66,7 @@ impl Room {
                 return self.handle_subscription_request(&payload, incoming, step);
             }
             ("ping", names::PING) if !is_set => None,
+            (RoomStanding::NAME, RoomStanding::NAMESPACE) => Some(self.standing(from)?),
             (MamQuery::NAME | ArchiveMetadata::NAME, names::ARCHIVE)
             | (MamQuery::NAME, names::ARCHIVE_V1) => {
                 return self.query_archive(stanza, from, step);
@@ -71,6 +75,19 @@ impl Room {
         };
         step.send(stanza.result_reply(answer));
         Ok(())
+    }
+
+    /// Tells a user its own affiliation and role, which its session passes on to the provider's backend.
+    fn standing(&self, from: &Jid) -> Result<Element, Box<StanzaError>> {
+        let user = self.requester(from);
+        if self.access.is_locked && user.affiliation != Affiliation::Owner {
+            return refuse(Condition::ItemNotFound);
+        }
+        let standing = RoomStanding {
+            affiliation: user.affiliation.as_str().to_owned(),
+            role: user.role.as_str().to_owned(),
+        };
+        Ok(standing.into_element())
     }
 
     /// Checks the requester's access to the archive, and queues the query for the service to answer (XEP-0313 §5.1.2).

@@ -108,6 +108,8 @@ pub struct SharedRoomConfig {
     pub administrators: rookery_lifecycle::ReloadableSettings<Vec<BareJid>>,
     /// The inputs of the defences against spam.
     pub defences: RoomDefences,
+    /// Knows the namespaces that the provider's backend answers for rooms.
+    pub hooks: rookery_delivery::Hooks,
 }
 
 /// A multi-user chat room, as a state machine without I/O.

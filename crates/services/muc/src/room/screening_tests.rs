@@ -82,6 +82,7 @@ impl Fixture {
         let hosts = VirtualHosts::new([host]).with_abuse(AbusePolicy::default(), port);
         let admins = ["admin@example.org", "admin@tenant.example"];
         let shared = SharedRoomConfig {
+            hooks: rookery_delivery::Hooks::default(),
             config: ReloadableSettings::new(config),
             secret: vec![7; 32],
             searchable: DomainSet::default(),

@@ -159,6 +159,7 @@ mod tests {
 
     fn room() -> Room {
         let config = SharedRoomConfig {
+            hooks: rookery_delivery::Hooks::default(),
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),
             secret: vec![7; 32],
             searchable: rookery_lifecycle::DomainSet::default(),

@@ -110,6 +110,7 @@ pub(super) struct TestRoom {
 impl TestRoom {
     fn new() -> Self {
         let rules = SharedRoomConfig {
+            hooks: rookery_delivery::Hooks::default(),
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig {
                 max_occupants: 100,
                 max_affiliations: 100,

@@ -211,13 +211,14 @@ impl MucService {
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
-            hooks,
+            hooks: hooks.clone(),
             shared_config: Arc::new(SharedRoomConfig {
                 config,
                 secret,
                 searchable: self.shared.searchable.clone(),
                 administrators: self.shared.administrators.clone(),
                 defences: self.shared.defences.clone(),
+                hooks,
             }),
         });
         self.shared.note_disruption();

@@ -179,7 +179,7 @@ fn integration(cx: &ConsoleContext<'_>, details: &JsonFields, values: Values<'_>
             @for (title, name) in [("Account quota", "max_accounts"), ("Room quota", "max_rooms"), ("Upload quota", "max_upload_bytes")] {
                 dt { (title) } dd { @if details.field(name).is_null() { "Unlimited" } @else { (answers::value(cx, details, name)) } }
             }
-            @if has_webhook { (answers::facts(cx, details, &["webhook_url", "webhook_events"])) }
+            @if has_webhook { (answers::facts(cx, details, &["webhook_url", "webhook_events", "webhook_namespaces", "webhook_commands"])) }
         }
         div.actions {
             (cx.button("Edit quotas", "set_host_quotas", values))

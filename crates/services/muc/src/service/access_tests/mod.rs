@@ -64,6 +64,7 @@ fn ready<T, E: std::fmt::Debug>(work: impl Future<Output = Result<T, E>>) -> T {
 
 fn config() -> Arc<SharedRoomConfig> {
     Arc::new(SharedRoomConfig {
+        hooks: rookery_delivery::Hooks::default(),
         config: ReloadableSettings::default(),
         secret: vec![7; 32],
         searchable: DomainSet::default(),
