@@ -176,6 +176,20 @@ class Api(Comparison):
         self.api("get_vcard", **NOBODY, name="FN")
         self.iq("alice", "get", "<vCard xmlns='vcard-temp'/>", "alice@localhost")
 
+    def test_several_values_of_a_vcard(self):
+        self.online("alice")
+        emails = "".join(f"<EMAIL><USERID>{it}@example.org</USERID></EMAIL>" for it in "ab")
+        units = "<ORG><ORGNAME>n</ORGNAME><ORGUNIT>a</ORGUNIT><ORGUNIT>b</ORGUNIT></ORG>"
+        self.iq("alice", "set", f"<vCard xmlns='vcard-temp'>{emails}{units}</vCard>", "alice@localhost")
+        self.api("get_vcard2_multi", **ALICE, name="ORG", subname="ORGUNIT")
+        self.api("get_vcard2_multi", **ALICE, name="EMAIL", subname="USERID")
+
+    def test_clearing_a_history(self):
+        self.online("alice")
+        self.api("remove_mam_for_user_with_peer", **ALICE, **{"with": "bob@localhost"})
+        self.api("remove_mam_for_user", **ALICE)
+        self.api("remove_mam_for_user", **NOBODY)
+
     def test_unlike_ejabberd_a_nickname_keeps_the_vcard(self):
         self.register("alice")
         self.api("set_vcard", **ALICE, name="FN", content="Alice")

@@ -88,6 +88,9 @@ pub struct HostAuthConfig {
     pub anonymous_federation: bool,
     /// Whether clients that use TLS can log in with tokens that the server gave them, in one round trip (XEP-0484).
     pub fast: bool,
+    /// Whether clients that use TLS can log in by X-OAUTH2, with tokens that your backend has created. By default, on if
+    /// `admin.ejabberd_api` is and the host has no directory.
+    pub login_tokens: Option<bool>,
     /// Whether mechanisms with channel binding, such as SCRAM-SHA-1-PLUS, are offered. Turn it off only for clients that
     /// insist on the unsupported type `tls-unique`, as gloox 1.0.24 does.
     pub channel_binding: bool,
@@ -236,6 +239,7 @@ impl Default for HostAuthConfig {
             anonymous: false,
             anonymous_federation: false,
             fast: true,
+            login_tokens: None,
             channel_binding: true,
             strongest_scram: MaxScramMechanism::Sha512,
             is_suspended: false,

@@ -97,7 +97,7 @@ pub enum SaslStepOutcome {
     /// The caller must verify this password, which takes about a millisecond, and then call
     /// [`SaslExchange::on_password_verified`].
     Verify(PasswordCheck),
-    /// The caller must have the host's directory check this credential.
+    /// The caller must have the host's directory check this credential, or for X-OAUTH2 the store.
     AskDirectory(Credential),
     /// Authentication succeeded.
     Success(SaslSuccess),
@@ -293,7 +293,7 @@ impl SaslExchange {
         }
     }
 
-    /// Ends the exchange after the directory has accepted the credential.
+    /// Ends the exchange after the directory or the store has accepted the credential.
     pub(crate) fn on_directory_accepted(&self, account: BareJid) -> SaslStepOutcome {
         self.success_or_not_authorized(&ClaimedIdentity::from_account(account), true)
     }
@@ -331,6 +331,9 @@ impl SaslExchange {
                 message,
                 &context.host,
             )?)),
+            (SaslMechanism::XOAuth2, _) => {
+                oauth::parse_login_token(message, &context.host).map(SaslStepOutcome::AskDirectory)
+            }
             (SaslMechanism::Anonymous, _) => {
                 anonymous::check_trace(message)?;
                 let [uuid @ .., _, _, _, _, _, _, _, _] = self.entropy.0;

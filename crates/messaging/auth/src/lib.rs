@@ -33,6 +33,7 @@ mod identity;
 pub mod imported;
 mod links;
 mod login;
+mod login_tokens;
 mod mechanism;
 mod metrics;
 mod notifier;

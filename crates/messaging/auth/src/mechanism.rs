@@ -28,6 +28,8 @@ pub enum SaslMechanism {
     Plain,
     /// A token from the provider's own system (RFC 7628).
     OAuthBearer,
+    /// A token that the provider's backend has had the server issue. The mechanism is ejabberd's, in the form of PLAIN.
+    XOAuth2,
     /// Login without an account (RFC 4505).
     Anonymous,
     /// A FAST token, with the channel binding `tls-exporter`. Token mechanisms are listed separately from the others
@@ -46,7 +48,7 @@ pub(crate) type TokenChannelBinding = Option<ChannelBinding>;
 
 impl SaslMechanism {
     /// All supported SASL mechanisms, in order of preference.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::External,
         Self::ScramSha512Plus,
         Self::ScramSha256Plus,
@@ -56,6 +58,7 @@ impl SaslMechanism {
         Self::ScramSha1,
         Self::Plain,
         Self::OAuthBearer,
+        Self::XOAuth2,
         Self::Anonymous,
         Self::HtSha256Expr,
         Self::HtSha256Endp,
@@ -74,6 +77,7 @@ impl SaslMechanism {
             Self::ScramSha1 => "SCRAM-SHA-1",
             Self::Plain => "PLAIN",
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::XOAuth2 => "X-OAUTH2",
             Self::Anonymous => "ANONYMOUS",
             Self::HtSha256Expr => "HT-SHA-256-EXPR",
             Self::HtSha256Endp => "HT-SHA-256-ENDP",

@@ -190,6 +190,7 @@ impl MetricLabel for MechanismLabel {
         Self(Some(SaslMechanism::ScramSha1)),
         Self(Some(SaslMechanism::Plain)),
         Self(Some(SaslMechanism::OAuthBearer)),
+        Self(Some(SaslMechanism::XOAuth2)),
         Self(Some(SaslMechanism::Anonymous)),
         Self(Some(SaslMechanism::HtSha256Expr)),
         Self(Some(SaslMechanism::HtSha256Endp)),

@@ -1,10 +1,12 @@
-//! The SASL mechanism OAUTHBEARER (RFC 7628).
+//! The SASL mechanisms OAUTHBEARER (RFC 7628) and X-OAUTH2.
 
 use rookery_stream::SaslCondition;
 use zeroize::Zeroizing;
 
 use crate::directory::Credential;
+use crate::exchange::SaslFailure;
 use crate::identity::{ClaimedIdentity, authorization_identity};
+use crate::plain::SaslPlainMessage;
 
 const MALFORMED: SaslCondition = SaslCondition::MalformedRequest;
 
@@ -48,6 +50,24 @@ pub(crate) fn parse(message: &[u8], host: &str) -> Result<Credential, SaslCondit
         host: host.to_owned(),
         account,
         secret: Zeroizing::new(token.trim().to_owned()),
+        is_token: true,
+        address: None,
+    })
+}
+
+/// Reads the message of X-OAUTH2. As on ejabberd, the user name may be a JID.
+pub(crate) fn parse_login_token(message: &[u8], host: &str) -> Result<Credential, SaslFailure> {
+    let message = SaslPlainMessage::parse(message)?;
+    let name = message
+        .authcid
+        .split_once('@')
+        .filter(|(_, domain)| domain.eq_ignore_ascii_case(host));
+    let claim = ClaimedIdentity::user(name.map_or(&message.authcid, |(name, _)| name), host);
+    claim.authorize(message.authzid.as_deref())?;
+    Ok(Credential {
+        host: host.to_owned(),
+        account: claim.account().cloned(),
+        secret: message.password.0,
         is_token: true,
         address: None,
     })

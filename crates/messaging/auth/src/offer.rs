@@ -119,6 +119,7 @@ impl SaslOffer {
         let offered = |mechanism: &SaslMechanism| match mechanism {
             SaslMechanism::External => certified,
             SaslMechanism::Plain => policy.plain && encrypted,
+            SaslMechanism::XOAuth2 => policy.login_tokens == Some(true) && encrypted,
             SaslMechanism::Anonymous => policy.anonymous,
             token if token.token_binding().is_some() => false,
             // A directory needs the secret itself, and clients choose SCRAM if it is offered.

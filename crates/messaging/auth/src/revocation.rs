@@ -201,6 +201,7 @@ impl AccountManager {
             PushRegistration::KIND,
             StoredInvitation::KIND,
             PASSWORD_RESET,
+            crate::login_tokens::KIND,
         ];
         let mut writes = vec![put(KIND, REVOCATION, &revocation)];
         writes.extend(kinds.map(|kind| AccountRecordWrite::Clear { kind }));

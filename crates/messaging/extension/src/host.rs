@@ -78,6 +78,8 @@ pub struct VirtualHost {
     pub privileged: BTreeMap<String, ComponentPrivileges>,
     /// Whether the host is suspended or being erased.
     pub is_suspended: bool,
+    /// Whether clients can log in with tokens that the provider's backend has created.
+    pub login_tokens: bool,
     /// Whether the users come from a directory, so that a name may be in use before it has an account.
     pub has_directory: bool,
     /// The localparts of the accounts that do not come from the directory.
@@ -125,6 +127,7 @@ impl VirtualHost {
             components: Vec::new(),
             privileged: BTreeMap::new(),
             is_suspended: false,
+            login_tokens: false,
             has_directory: false,
             local_accounts: Vec::new(),
             token_fields: None,

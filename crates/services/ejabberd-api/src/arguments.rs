@@ -84,6 +84,13 @@ impl Arguments {
         Ok(Some(self.text(name)?).filter(|it| !it.is_empty()))
     }
 
+    /// A whole number, which may be given as a string.
+    pub(crate) fn number(&self, name: &str) -> CommandResult<i64> {
+        let number =
+            (self.0.get(name)).and_then(|it| it.as_i64().or_else(|| it.as_str()?.parse().ok()));
+        number.ok_or_else(|| invalid(name, "must be a whole number"))
+    }
+
     /// An array of strings, or one string whose items are joined by `separator`.
     pub(crate) fn list(&self, name: &str, separator: &str) -> CommandResult<Vec<&str>> {
         match self.0.get(name) {

@@ -110,6 +110,7 @@ impl ServedHosts {
         let auth = normalized_hosts(config).map(|(jid, host)| {
             let mut auth = host.auth.clone();
             auth.is_suspended = self.closed.contains(jid.as_str());
+            auth.login_tokens = Some(has_login_tokens(config, &auth));
             (jid.to_string(), auth)
         });
         self.auth.set(auth.collect());
@@ -199,6 +200,7 @@ fn hosts(config: &RookeryConfig, closed: &DomainSet) -> VirtualHosts {
             outages: host.outages.clone(),
             uploads: files::host_uploads(config, jid.domain()),
             is_suspended: closed.contains(jid.domain()),
+            login_tokens: has_login_tokens(config, &host.auth),
             abuse: Arc::new(config.abuse.policy(&host.abuse)),
             ..VirtualHost::new(jid)
         }
@@ -259,4 +261,9 @@ fn contacts(contact: &config::HostContactConfig) -> HostContactAddresses {
             .map(|(kind, addresses)| (kind, addresses.clone()))
             .collect(),
     }
+}
+
+/// Whether a host offers X-OAUTH2. Some libraries would prefer it to the PLAIN that a directory needs.
+fn has_login_tokens(config: &RookeryConfig, auth: &HostAuthConfig) -> bool {
+    (auth.login_tokens).unwrap_or(config.admin.ejabberd_api.enabled && auth.directory.is_none())
 }

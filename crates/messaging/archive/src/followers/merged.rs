@@ -108,7 +108,11 @@ impl SubscribedArchives<'_> {
         of_rooms.chain([own]).collect()
     }
 
-    async fn page(
+    /// Reads a page. Its cursors need not be the ids of messages.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn page(
         &self,
         mut query: ArchivePageQuery,
         text: Option<&SearchText>,

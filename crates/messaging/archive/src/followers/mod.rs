@@ -1,5 +1,6 @@
 //! A subscriber's access to the logs of rooms (`docs/architecture/followers.md`).
 
+mod cleared;
 mod merged;
 mod record;
 mod unread;
@@ -11,6 +12,7 @@ use rookery_storage::message_log::{ArchiveRange, MessageRow};
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, StoreError, removal};
 
+pub use cleared::ClearedRoom;
 pub use merged::SubscribedArchives;
 pub use record::{FollowerRecord, PhoneRecord, RoomPositionRecord, SubscribedSpan};
 pub use unread::{RoomsToRead, UnreadPage, UnreadQuery};

@@ -54,7 +54,7 @@ pub(crate) struct AuthenticatorState {
     hashing: PasswordHashingPool,
     pub(crate) lookups: StoreBurstLimit,
     pub(crate) accounts: OnceLock<crate::AccountManager>,
-    clock: Clock,
+    pub(crate) clock: Clock,
     decoys: FakeScramKeyGenerator,
     pub(crate) iterations: u32,
     failures: Mutex<IpRateLimiter>,
@@ -240,44 +240,43 @@ impl Authenticator {
                 }
             };
         }
-        match self.receive(&mut login, request) {
-            Ok(SaslStepOutcome::FindKeys(wanted)) => {
-                let this = self.clone();
-                LoginStepResult::Pending(Box::pin(async move {
-                    let found = this.find_keys_and_verify(&mut login, wanted).await;
-                    let outcome = this.complete_sasl2_login(&mut login, found).await;
-                    this.outcome_to_reply(login, outcome)
-                }))
-            }
-            Ok(SaslStepOutcome::FindTokens(claim)) => {
-                let this = self.clone();
-                LoginStepResult::Pending(Box::pin(async move {
-                    let outcome = this.log_in_with_token(&mut login, claim).await;
-                    this.outcome_to_reply(login, outcome)
-                }))
-            }
-            Ok(SaslStepOutcome::AskDirectory(credential)) => {
-                let this = self.clone();
-                LoginStepResult::Pending(Box::pin(async move {
-                    let answer = this.ask_directory(&mut login, credential).await;
-                    let outcome = this.complete_sasl2_login(&mut login, answer).await;
-                    this.outcome_to_reply(login, outcome)
-                }))
-            }
-            Ok(SaslStepOutcome::Success(success)) if login.sasl2_options().is_some() => {
-                let this = self.clone();
-                LoginStepResult::Pending(Box::pin(async move {
-                    let outcome = this
-                        .complete_sasl2_login(&mut login, Ok(SaslStepOutcome::Success(success)))
-                        .await;
-                    this.outcome_to_reply(login, outcome)
-                }))
-            }
-            outcome => {
-                let (login, reply) = self.outcome_to_reply(login, outcome);
-                LoginStepResult::Done(login, reply)
-            }
+        let outcome = self.receive(&mut login, request);
+        let is_pending = match &outcome {
+            Ok(SaslStepOutcome::Success(_)) => login.sasl2_options().is_some(),
+            Ok(
+                SaslStepOutcome::FindKeys(_)
+                | SaslStepOutcome::FindTokens(_)
+                | SaslStepOutcome::AskDirectory(_),
+            ) => true,
+            _ => false,
+        };
+        if !is_pending {
+            let (login, reply) = self.outcome_to_reply(login, outcome);
+            return LoginStepResult::Done(login, reply);
         }
+        let this = self.clone();
+        LoginStepResult::Pending(Box::pin(async move {
+            let outcome = match outcome {
+                Ok(SaslStepOutcome::FindTokens(claim)) => {
+                    let outcome = this.log_in_with_token(&mut login, claim).await;
+                    return this.outcome_to_reply(login, outcome);
+                }
+                Ok(SaslStepOutcome::FindKeys(wanted)) => {
+                    this.find_keys_and_verify(&mut login, wanted).await
+                }
+                Ok(SaslStepOutcome::AskDirectory(token))
+                    if login.mechanism() == Some(SaslMechanism::XOAuth2) =>
+                {
+                    this.check_login_token(&mut login, token).await
+                }
+                Ok(SaslStepOutcome::AskDirectory(credential)) => {
+                    Box::pin(this.ask_directory(&mut login, credential)).await
+                }
+                outcome => outcome,
+            };
+            let outcome = this.complete_sasl2_login(&mut login, outcome).await;
+            this.outcome_to_reply(login, outcome)
+        }))
     }
 
     /// Counts a login timeout in the metrics, if a SASL exchange was in progress.

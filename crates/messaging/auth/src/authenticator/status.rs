@@ -48,7 +48,7 @@ impl Authenticator {
 
     /// Reads the status and the keys of the account that a client claims. Old keys never come with a new credential
     /// version.
-    pub(super) async fn read_status_and_keys(
+    pub(crate) async fn read_status_and_keys(
         &self,
         account: Option<&BareJid>,
     ) -> Result<(AccountStatus, Option<ScramCredentials>), StoreError> {

@@ -19,7 +19,9 @@ const ADDRESSES: [(&str, &str); 9] = [
 ];
 
 /// The kinds of address that operations take. For the others, the field `host` takes a host, and `jid` an account.
-const KINDS: [(&str, &str); 5] = [
+const KINDS: [(&str, &str); 7] = [
+    ("account room", "list_messages"),
+    ("session", "set_presence"),
     (
         "room",
         "show_room create_room destroy_room set_affiliation erase_messages kick_occupant post_to_room list_room_options \
@@ -52,6 +54,7 @@ fn example(field: &str, schema: &Value) -> Value {
         ("members", _) => json!(["bob@localhost"]),
         ("group", _) => json!("staff"),
         ("affiliation", _) => json!("outcast"),
+        ("show", _) => json!("away"),
         ("role", _) => json!("admin"),
         ("node", _) => json!("news"),
         ("xml", _) if schema.to_string().contains("stanza") => {

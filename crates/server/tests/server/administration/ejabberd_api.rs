@@ -10,7 +10,7 @@ use super::fixture::{TENANT, column, expect, online, options, request, run, toke
 use super::grants::ask;
 
 /// The lowest role for each command, and its arguments. `USER`, `ROOM` and `HOST` are replaced.
-const COMMANDS: [(&str, &str, &str); 27] = [
+const COMMANDS: [(&str, &str, &str); 31] = [
     (
         "viewer",
         "check_account get_offline_count user_sessions_info user_resources get_presence get_last get_user_rooms \
@@ -92,6 +92,18 @@ const COMMANDS: [(&str, &str, &str); 27] = [
         "send_stanza_c2s",
         "USER&resource=pc&stanza=%3Cmessage/%3E",
     ),
+    (
+        "admin",
+        "oauth_issue_token",
+        "jid=bob@HOST&ttl=60&scopes=sasl_auth",
+    ),
+    ("admin", "remove_mam_for_user", "USER"),
+    (
+        "admin",
+        "remove_mam_for_user_with_peer",
+        "USER&with=alice@localhost",
+    ),
+    ("admin", "get_room_history", "ROOM"),
     ("admin", "send_direct_invitation destroy_room", "ROOM"),
     ("admin", "check_password register", "USER&password=private"),
     ("admin", "unregister", "USER"),

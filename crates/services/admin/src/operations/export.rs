@@ -28,10 +28,11 @@ const ROOMS: &str = "rooms:";
 /// The cursor of the data on pubsub services, which comes last.
 const PUBSUB: &str = "pubsub:";
 /// Record kinds that hold secrets, or that the export shows in another form.
-const OMITTED_KINDS: [&str; 5] = [
+const OMITTED_KINDS: [&str; 6] = [
     "account_status",
     "client",
     "invitation",
+    "login_token",
     "password_reset",
     "push",
 ];

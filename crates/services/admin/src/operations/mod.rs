@@ -15,6 +15,7 @@ mod export_services;
 mod failed_logins;
 mod files;
 mod groups;
+mod history;
 mod host_details;
 mod host_erasure;
 mod host_export;
@@ -24,6 +25,7 @@ mod host_removal;
 mod host_scram;
 mod hosts;
 mod links;
+mod login_tokens;
 mod message_search;
 pub(crate) mod messages;
 mod motd;
@@ -87,6 +89,9 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<abuse::DismissReports>(),
     AnyOperation::of::<abuse::BanSenders>(),
     AnyOperation::of::<devices::LogOut>(),
+    AnyOperation::of::<login_tokens::CreateLoginToken>(),
+    AnyOperation::of::<login_tokens::RevokeLoginToken>(),
+    AnyOperation::of::<history::ClearHistory>(),
     AnyOperation::of::<devices::ListDevices>(),
     AnyOperation::of::<devices::RemoveDevice>(),
     AnyOperation::of::<directory::CheckLogin>(),
@@ -103,10 +108,12 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<links::CreateResetLink>(),
     AnyOperation::of::<sessions::ListSessions>(),
     AnyOperation::of::<sessions::Disconnect>(),
+    AnyOperation::of::<presence::SetPresence>(),
     AnyOperation::of::<failed_logins::ListFailedLogins>(),
     AnyOperation::of::<trace::StartTrace>(),
     AnyOperation::of::<trace::ShowTrace>(),
     AnyOperation::of::<message_search::FindMessages>(),
+    AnyOperation::of::<history::ListMessages>(),
     AnyOperation::of::<top::Top>(),
     AnyOperation::of::<sender_limits::LimitSender>(),
     AnyOperation::of::<sender_limits::BlockSender>(),
@@ -193,6 +200,7 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<crate::console::ReadHistory>(),
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
+    AnyNodeQuery::of::<presence::SetPresence>(),
     AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
     AnyNodeQuery::of::<host_removal::HasHostSessions>(),
     AnyNodeQuery::of::<host_erasure::ForgetHost>(),

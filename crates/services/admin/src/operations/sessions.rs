@@ -159,6 +159,8 @@ fn find(
     })
 }
 
+const MAX_REASON_BYTES: usize = 500;
+
 /// End one session, or all sessions of an account.
 ///
 /// The client may log in again at once. It gets the messages that it had not acknowledged.
@@ -167,6 +169,9 @@ fn find(
 pub(super) struct Disconnect {
     /// The full JID of a session, or the JID of an account.
     jid: AnyAddress,
+    /// The text that the client gets in the stream error, of up to 500 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 /// Sessions were ended.
@@ -190,7 +195,25 @@ impl Operation for Disconnect {
                 "must be an account or a session, not a domain",
             ));
         }
-        let sessions = cx.on_all_nodes(self).await?.complete()?.into_iter().sum();
+        if (self.reason.as_ref())
+            .is_some_and(|it| it.len() > MAX_REASON_BYTES || !rookery_xml::is_xml_text(it))
+        {
+            let problem =
+                format!("must have at most {MAX_REASON_BYTES} bytes, and no control characters");
+            return Err(AdminError::invalid("reason", problem));
+        }
+        let plain = self.reason.is_some().then(|| Self {
+            jid: self.jid.clone(),
+            reason: None,
+        });
+        let mut ended = cx.on_all_nodes(self).await?;
+        let mut sessions = ended.rows.iter().sum::<usize>();
+        // A node of 0.2.0 refuses a query with a reason.
+        if let Some(plain) = plain.filter(|_| !ended.missing_nodes.is_empty()) {
+            ended = cx.on_all_nodes(plain).await?;
+            sessions = sessions.max(ended.rows.iter().sum());
+        }
+        ended.complete()?;
         Ok(Disconnected { sessions })
     }
 }
@@ -202,7 +225,10 @@ impl NodeQuery for Disconnect {
     fn answer(&self, node: &LocalNode, _: u64) -> Vec<usize> {
         let sessions = find(node, Some(&self.jid), None, usize::MAX);
         for session in &sessions {
-            session.port.close(SessionCloseReason::Administrator);
+            match &self.reason {
+                Some(text) => session.port.close_with_text(text),
+                None => session.port.close(SessionCloseReason::Administrator),
+            }
         }
         vec![sessions.len()]
     }

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod groups;
+mod history;
 mod messages;
 mod room_options;
 mod rooms;
@@ -9,6 +10,7 @@ mod roster;
 mod server;
 mod sessions;
 mod subscriptions;
+mod tokens;
 mod vcard;
 
 use futures_util::future::BoxFuture;
@@ -46,6 +48,11 @@ pub(crate) const ALL: &[Command] = commands![
     accounts::ban_account("user host|server reason?"),
     accounts::unban_account("user host|server"),
     accounts::get_offline_count("user host|server"),
+    tokens::oauth_issue_token("user|jid host|server? ttl scopes"),
+    tokens::oauth_revoke_token("token"),
+    history::remove_mam_for_user("user host|server"),
+    history::remove_mam_for_user_with_peer("user host|server with"),
+    history::get_room_history("room|name service"),
     server::status(""),
     server::registered_vhosts(""),
     server::connected_users_number(""),
@@ -56,6 +63,7 @@ pub(crate) const ALL: &[Command] = commands![
     sessions::user_sessions_info("user host|server"),
     sessions::user_resources("user host|server"),
     sessions::get_presence("user host|server"),
+    sessions::set_presence("user host|server resource type show status priority"),
     sessions::get_last("user host|server"),
     sessions::kick_user("user host|server"),
     sessions::kick_session("user host|server resource reason?"),
@@ -73,6 +81,7 @@ pub(crate) const ALL: &[Command] = commands![
     groups::srg_user_del("user host|server group grouphost"),
     vcard::get_vcard("user host|server name"),
     vcard::get_vcard2("user host|server name subname"),
+    vcard::get_vcard2_multi("user host|server name subname"),
     vcard::set_vcard("user host|server name content"),
     vcard::set_vcard2("user host|server name subname content"),
     vcard::set_nickname("user host|server nickname"),

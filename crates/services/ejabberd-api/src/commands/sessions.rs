@@ -59,6 +59,24 @@ pub(super) async fn get_presence(call: &Call) -> CommandResult<Reply> {
     })))
 }
 
+pub(super) async fn set_presence(call: &Call) -> CommandResult<Reply> {
+    let show = match (call.arguments.text("type")?, call.arguments.text("show")?) {
+        ("available", "" | "undefined") => "available",
+        ("available", show) => show,
+        ("unavailable", _) => "unavailable",
+        _ => return Err(invalid("type", "must be available or unavailable")),
+    };
+    let request = json!({
+        "jid": call.arguments.session()?.as_str(),
+        "show": show,
+        "status": call.arguments.optional("status")?,
+        "priority": call.arguments.number("priority")?,
+    });
+    (call.perform("set_presence", request).await)
+        .reword(ErrorCode::NotFound, "User session not found")?;
+    Ok(Reply::DONE)
+}
+
 pub(super) async fn get_last(call: &Call) -> CommandResult<Reply> {
     let jid = call.arguments.user()?;
     // Libraries do not parse milliseconds.
@@ -98,7 +116,7 @@ pub(super) async fn kick_user(call: &Call) -> CommandResult<Reply> {
 pub(super) async fn kick_session(call: &Call) -> CommandResult<Reply> {
     call.perform(
         "disconnect",
-        json!({ "jid": call.arguments.session()?.as_str() }),
+        json!({ "jid": call.arguments.session()?.as_str(), "reason": call.arguments.optional("reason")?.map(|it| format!("{it:.120}")) }),
     )
     .await?;
     Ok(Reply::DONE)

@@ -29,15 +29,25 @@ struct FieldPath<'a> {
 }
 
 pub(super) async fn get_vcard(call: &Call) -> CommandResult<Reply> {
+    Ok(Reply::Named(
+        "content",
+        values(call).await?.swap_remove(0).into(),
+    ))
+}
+
+pub(super) async fn get_vcard2_multi(call: &Call) -> CommandResult<Reply> {
+    Ok(Reply::Json(values(call).await?.into()))
+}
+
+/// The values of the requested field. Fails if there is none.
+async fn values(call: &Call) -> CommandResult<Vec<String>> {
     let path = FieldPath::of(call)?;
     let card = read(call)
         .await?
         .filter(|it| it.children().next().is_some());
     let card = card.ok_or_else(|| CommandError::bad_request("error_no_vcard_found"))?;
-    let content = path
-        .get(&card)
-        .ok_or_else(|| CommandError::bad_request("error_no_value_found_in_vcard"))?;
-    Ok(Reply::Named("content", content.into()))
+    let values = Some(path.get(&card)).filter(|it| !it.is_empty());
+    values.ok_or_else(|| CommandError::bad_request("error_no_value_found_in_vcard"))
 }
 
 pub(super) async fn get_vcard2(call: &Call) -> CommandResult<Reply> {
@@ -130,12 +140,14 @@ impl<'a> FieldPath<'a> {
                 .is_none_or(|it| field.child(it, VCARD).is_some())
     }
 
-    fn get(self, card: &Element) -> Option<String> {
-        let field = card.children().find(|it| self.matches(it))?;
-        let value = self
-            .child
-            .map_or(Some(field), |it| field.child(it, VCARD))?;
-        Some(value.text().into_owned())
+    fn get(self, card: &Element) -> Vec<String> {
+        // ejabberd reads only the first field of a name.
+        let fields = card.children().find(|it| self.matches(it)).into_iter();
+        let values = fields.flat_map(|field| match self.child {
+            Some(child) => field.children().filter(|it| it.is(child, VCARD)).collect(),
+            None => vec![field],
+        });
+        values.map(|it| it.text().into_owned()).collect()
     }
 
     fn set(self, card: Element, content: &str) -> Element {
@@ -182,7 +194,7 @@ mod tests {
             card = path.set(card, &index.to_string());
         }
         assert_eq!(
-            paths.map(|it| it.get(&card).unwrap()),
+            paths.map(|it| it.get(&card).concat()),
             ["5", "6", "7", "8", "9"]
         );
         assert_eq!(card.children().count(), 4);

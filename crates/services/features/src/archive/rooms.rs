@@ -30,7 +30,7 @@ pub(super) async fn answer_with_rooms(
             .get::<UserBlockList>()
             .is_some_and(|it| it.blocks(jid))
     };
-    let find = || Subscription::find(store, domains, account);
+    let find = || Subscription::find_uncleared(store, domains, account);
     let mut rooms = find().await.map_err(|it| to_stanza_error(&it))?;
     for _ in 0..MAX_ATTEMPTS {
         rooms.retain(|it| archives_room(it.room.as_jid(), state) && !is_blocked(it.room.as_jid()));

@@ -1,0 +1,31 @@
+//! Commands for archives.
+
+use super::prelude::*;
+
+/// The length of a room's history on ejabberd.
+const ROOM_HISTORY: usize = 20;
+
+pub(super) async fn remove_mam_for_user(call: &Call) -> CommandResult<Reply> {
+    clear(call, None).await
+}
+
+pub(super) async fn remove_mam_for_user_with_peer(call: &Call) -> CommandResult<Reply> {
+    clear(call, Some(call.arguments.jid("with")?.bare_str())).await
+}
+
+async fn clear(call: &Call, peer: Option<&str>) -> CommandResult<Reply> {
+    let request = json!({ "jid": call.arguments.user()?, "peer": peer });
+    // Backends also call it after `unregister`.
+    (call.perform("clear_history", request).await).unless(&[ErrorCode::AccountNotFound])?;
+    Ok(Reply::Json("MAM archive removed".into()))
+}
+
+pub(super) async fn get_room_history(call: &Call) -> CommandResult<Reply> {
+    let request = json!({ "jid": call.arguments.room()?, "newest": true, "limit": ROOM_HISTORY });
+    let page = call.perform("list_messages", request).await;
+    let page = page.reword(ErrorCode::RoomNotFound, "The room does not exist.")?;
+    let entry = |it: &Value| json!({ "timestamp": it.text("time"), "message": it.text("xml") });
+    Ok(Reply::Json(
+        page.rows("messages").iter().map(entry).collect(),
+    ))
+}
