@@ -109,7 +109,7 @@ bench: ## compare one node and a cluster with other servers, in over an hour; PR
 	.ci/setup bench redis
 	status=0; for each in run everyday; do \
 		benches/peers/$$each.py $(if $(PREVIOUS_ROOKERY),--previous "$(PREVIOUS_ROOKERY)") || status=1; done; \
-		benches/peers/directories.py && benches/peers/groups.py && benches/peers/sizing.py && exit $$status
+		benches/peers/backend.py && benches/peers/directories.py && benches/peers/groups.py && benches/peers/sizing.py && exit $$status
 
 bench-latency: ## run the tests that have latency limits on a release build, one at a time, and enforce those limits
 	binary=$$(.ci/build release) && ROOKERY=$$binary BENCH_LATENCY=1 cargo test --workspace --test faults --test hostile --test soak -- \

@@ -27,7 +27,8 @@ pub(crate) fn translate(host: &Host<'_>, table: &mut Table, out: &mut Output) {
     let mut is_anonymous = methods.contains(&"anonymous");
     for mechanism in disabled {
         match &*mechanism.text().unwrap_or_default().to_uppercase() {
-            "DIGEST-MD5" | "X-OAUTH2" => {}
+            "DIGEST-MD5" => {}
+            "X-OAUTH2" => table.set("auth.login_tokens", false),
             "ANONYMOUS" => is_anonymous = false,
             "PLAIN" if !has_directory => table.set("auth.plain", false),
             name if name.ends_with("-PLUS") => table.set("auth.channel_binding", false),

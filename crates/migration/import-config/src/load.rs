@@ -22,8 +22,17 @@ type Macros = HashMap<String, Node>;
 pub(crate) fn load(path: &Path) -> Result<Node, String> {
     let mut loader = Loader::default();
     let mut root = loader.file(path, 0)?;
+    let directory = std::path::absolute(path).ok();
+    let directory = Node {
+        text: directory.and_then(|it| Some(it.parent()?.to_str()?.to_owned())),
+        ..Node::default()
+    };
     loader
-        .expand(&mut root, &Macros::new(), 0)
+        .expand(
+            &mut root,
+            &Macros::from([("CONFIG_PATH".to_owned(), directory)]),
+            0,
+        )
         .map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(root)
 }

@@ -2,6 +2,9 @@
 
 use std::cell::Cell;
 
+const UNKNOWN_MODULE: &str =
+    "no counterpart; your backend can take its place, see docs/operations/extending.md";
+
 /// Advice for untranslated options and modules, by the start of their names.
 const ADVICE: [(&[&str], &str); 8] = [
     (
@@ -17,7 +20,7 @@ const ADVICE: [(&[&str], &str); 8] = [
     ),
     (
         &["api_permissions", "oauth_"],
-        "the API takes only tokens; create one with `rookery admin token`",
+        "the API takes only tokens; create one with `rookery admin token`. For logins by X-OAUTH2, see host.auth.login_tokens",
     ),
     (
         &["shaper"],
@@ -106,13 +109,15 @@ impl Node {
             };
             match child.mark.get() {
                 Mark::Unread => {
+                    let unknown = if key.starts_with("mod_") {
+                        UNKNOWN_MODULE
+                    } else {
+                        "no counterpart"
+                    };
                     let advice = ADVICE
                         .iter()
                         .find(|(names, _)| names.iter().any(|it| key.starts_with(it)));
-                    lines.push(format!(
-                        "{path}: {}",
-                        advice.map_or("no counterpart", |it| it.1)
-                    ));
+                    lines.push(format!("{path}: {}", advice.map_or(unknown, |it| it.1)));
                 }
                 Mark::Read => child.report(&path, lines),
                 Mark::Accepted => {}
