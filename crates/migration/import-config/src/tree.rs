@@ -20,7 +20,7 @@ const ADVICE: [(&[&str], &str); 8] = [
     ),
     (
         &["api_permissions", "oauth_"],
-        "the API takes only tokens; create one with `rookery admin token`. For logins by X-OAUTH2, see host.auth.login_tokens",
+        "the API takes only tokens; create one with `rookery token create`. For logins by X-OAUTH2, see host.auth.login_tokens",
     ),
     (
         &["shaper"],
@@ -234,8 +234,8 @@ impl<'a> Entry<'a> {
         self.parse(|text| {
             let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
             let factor = match unit.trim() {
-                "" | "s" | "sec" | "second" | "seconds" => 1,
-                "m" | "min" | "minute" | "minutes" => 60,
+                "" | "s" | "sec" | "secs" | "second" | "seconds" => 1,
+                "m" | "min" | "mins" | "minute" | "minutes" => 60,
                 "h" | "hour" | "hours" => 3600,
                 "d" | "day" | "days" => 86_400,
                 _ => return None,

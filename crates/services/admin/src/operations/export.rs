@@ -78,7 +78,7 @@ pub(super) struct ExportedRecord {
     name: String,
     /// The content, if the record is an XML element or PEP data.
     xml: Option<String>,
-    /// The stored protobuf message in base64, unless the record is an XML element.
+    /// The stored bytes in base64, usually a protobuf message, unless the record is an XML element.
     protobuf: Option<String>,
 }
 

@@ -226,11 +226,12 @@ pub(super) async fn send_for_user(
     Ok(replies)
 }
 
-/// Fails if a local recipient holds the sender's messages inside its contact request (`docs/adr/0051`).
+/// Fails if a local recipient holds the message `id` inside the sender's contact request (`docs/adr/0051`).
 async fn check_not_held(
     cx: &OperationContext<'_>,
     from: &BareJid,
     to: &BareJid,
+    id: &str,
 ) -> AdminResult<()> {
     let strangers = cx
         .node()?
@@ -255,7 +256,14 @@ async fn check_not_held(
         .find(|it| it.jid == *from)
         .and_then(|it| it.pending_in);
     let request = request.and_then(|it| Stanza::parse_trusted(it.into()).ok());
-    if request.is_some_and(|it| it.has("held", "urn:rookery:held:0")) {
+    let payloads = request
+        .and_then(|it| it.children().ok())
+        .unwrap_or_default();
+    let held = payloads
+        .iter()
+        .filter(|it| it.is("held", "urn:rookery:held:0"));
+    let mut held = held.filter_map(|it| Stanza::parse_trusted(it.text().into_owned().into()).ok());
+    if held.any(|it| it.id.as_deref().unwrap_or_default() == id) {
         return Err(AdminError::refused(format!(
             "the message waits until {to} approves the sender's contact request; abuse.exempt lets a sender through"
         )));
@@ -286,7 +294,7 @@ async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Adm
     let replies = send_for_user(cx, from, stanza).await?;
     check_no_error(&replies)?;
     if let Some(to) = message_to {
-        check_not_held(cx, from, &to).await?;
+        check_not_held(cx, from, &to, &id).await?;
     }
     let replies = replies.iter().map(|reply| {
         let mut xml = Vec::new();

@@ -14,16 +14,19 @@ pub(super) const MAX_CORRESPONDENTS: usize = 500;
 
 /// An account's latest correspondents, by bare JID.
 ///
-/// Each is a record with that name. Its value is the time as a big-endian `u64`, followed by a byte 1 after a
-/// [`Relation::Contacted`].
+/// Each is a record with that name. Its value is the time as a big-endian `u64`, followed by a byte 1 for
+/// [`Relation::Contacted`] or 2 for [`Relation::Joined`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Correspondents(BTreeMap<String, (u64, Relation)>);
 
 /// The kind of stanza that an account has sent to a correspondent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
-    /// Only an IQ set, such as a pubsub subscription, or the presence that joins a room. A message to it would still be a first contact.
+    /// Only an IQ set, such as a pubsub subscription. Clients send those by themselves, so it admits only a service or
+    /// pubsub events.
     Asked,
+    /// The presence that joins a room. A message to it would still be a first contact.
+    Joined,
     /// A message, a contact request or an invitation.
     Contacted,
 }
@@ -36,6 +39,7 @@ impl AccountData for Correspondents {
             let time = record.value.first_chunk().copied().unwrap_or_default();
             let relation = match record.value.get(time.len()) {
                 Some(1) => Relation::Contacted,
+                Some(2) => Relation::Joined,
                 _ => Relation::Asked,
             };
             (record.name.clone(), (u64::from_be_bytes(time), relation))
@@ -68,7 +72,11 @@ impl Correspondents {
             }
             all.0.insert(jid.to_string(), (account.now, relation));
             let mut value = account.now.to_be_bytes().to_vec();
-            value.extend((relation == Relation::Contacted).then_some(1));
+            value.extend(match relation {
+                Relation::Asked => None,
+                Relation::Contacted => Some(1),
+                Relation::Joined => Some(2),
+            });
             // The deletion of a local account finds the record by this term.
             let is_local = super::is_local_account(jid.as_jid(), hosts);
             writes.push(AccountRecordWrite::Put {

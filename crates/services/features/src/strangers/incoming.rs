@@ -6,7 +6,7 @@ use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaError, Stanza
 use rookery_storage::Subscription;
 
 use super::allowance::FirstContacts;
-use super::correspondents::Correspondents;
+use super::correspondents::{Correspondents, Relation};
 use super::{
     StrangerFilter, is_contact, is_local_account, is_local_service, stanzas,
     too_many_first_contacts, violation,
@@ -40,10 +40,10 @@ impl StrangerFilter {
         let is_groupchat = stanza.kind == GROUPCHAT;
         let is_request = stanza.kind == StanzaType::Presence(PresenceType::Subscribe);
         let is_message = matches!(stanza.kind, StanzaType::Message(_));
-        let has_content = is_request || is_message && stanzas::has_content(stanza);
+        let has_text = stanza.has("status", ns::CLIENT) || is_message;
+        let has_content = is_request
+            || is_message && stanzas::has_content(stanza) && !stanzas::has_only_keys(stanza);
         let is_first = has_limit && has_content && !account.roster.has_request_from(&sender);
-        let has_text =
-            stanza.has("status", ns::CLIENT) || is_message && !stanzas::has_only_keys(stanza);
         // A room would remove an occupant whose server bounces a groupchat message (XEP-0045 §8.2).
         let refuse = |refusal| {
             Err(if is_groupchat {
@@ -100,7 +100,9 @@ impl StrangerFilter {
         let is_acquainted = |jid: &Jid| {
             account.roster.has_contact(jid)
                 || account.roster.subscription(jid) != Subscription::None
-                || Correspondents::relation(jid, account).is_some()
+                || Correspondents::relation(jid, account).is_some_and(|it| {
+                    it > Relation::Asked || jid.local().is_none() || stanzas::has_only_event(stanza)
+                })
         };
         let is_invitation = matches!(stanza.kind, StanzaType::Message(_)) && from.is_bare();
         let inviter = is_invitation.then(|| stanzas::inviter(stanza)).flatten();

@@ -52,10 +52,9 @@ impl StrangerFilter {
         let invited = invitees.iter().map(|it| (it, Relation::Contacted));
         let direct = relation(stanza).map(|it| (to, it));
         // Of this server's services, only the rooms that the user joins are remembered.
-        let is_join = matches!(stanza.kind, StanzaType::Presence(_)) && stanza.has("x", MUC);
         let is_new = |(jid, relation): &(&Jid, Relation)| {
             is_covered(jid)
-                && (!is_local_service(jid, hosts) || is_join && *relation == Relation::Asked)
+                && (!is_local_service(jid, hosts) || *relation == Relation::Joined)
                 && Correspondents::relation(jid, account) < Some(*relation)
                 && !is_contact(jid, account)
         };
@@ -130,10 +129,10 @@ fn relation(stanza: &Stanza) -> Option<Relation> {
     let is_to_full = stanza.to.as_ref().is_some_and(Jid::is_full);
     let is_contacted = match stanza.kind {
         StanzaType::Iq(_) => return Some(Relation::Asked),
-        StanzaType::Message(_) => stanzas::has_content(stanza),
+        StanzaType::Message(_) => stanzas::has_content(stanza) && !stanzas::has_only_keys(stanza),
         StanzaType::Presence(PresenceType::Subscribe) => true,
         StanzaType::Presence(PresenceType::Available) if is_to_full && stanza.has("x", MUC) => {
-            return Some(Relation::Asked);
+            return Some(Relation::Joined);
         }
         // A status to a full JID is an occupant's, for its room.
         StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable) => {

@@ -10,6 +10,7 @@ use crate::invitations;
 const MUC_ADMIN: &str = "http://jabber.org/protocol/muc#admin";
 const DIRECT_INVITATION: &str = "jabber:x:conference";
 const MENTIONS: &str = "urn:xmpp:mmn:0";
+const PUBSUB_EVENT: &str = "http://jabber.org/protocol/pubsub#event";
 const PUBSUB_OWNER: &str = "http://jabber.org/protocol/pubsub#owner";
 const OMEMO: [&str; 2] = ["eu.siacs.conversations.axolotl", "urn:xmpp:omemo:2"];
 const NICK: &str = "http://jabber.org/protocol/nick";
@@ -38,7 +39,13 @@ pub(super) fn has_only_keys(message: &Stanza) -> bool {
     };
     let encrypted = message.child("encrypted", only.namespace()).ok().flatten();
     OMEMO.contains(&only.namespace())
-        && encrypted.is_some_and(|it| it.children().all(|it| it.name() == "header"))
+        && encrypted.is_some_and(|it| it.children().map(Element::name).eq(["header"]))
+}
+
+/// Whether a message is a pubsub notification (XEP-0060 §7.1.2), with nothing that a client shows as a chat.
+pub(super) fn has_only_event(message: &Stanza) -> bool {
+    message.has("event", PUBSUB_EVENT)
+        && MessageContentKind::of(message.names()) == MessageContentKind::Other
 }
 
 /// Whether a room forwards a message to an absent member (XEP-0452).

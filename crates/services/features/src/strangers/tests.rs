@@ -302,6 +302,25 @@ fn an_omemo_message_without_text_passes_by_xep0384_s6() {
 }
 
 #[test]
+fn what_a_client_sends_by_itself_costs_nothing_and_admits_no_text() {
+    let keys = "<encrypted xmlns='urn:xmpp:omemo:2'><header sid='1'/></encrypted>";
+    let event = "<event xmlns='http://jabber.org/protocol/pubsub#event'/>";
+    let juliet = Juliet::public(|it| it.contacts.first_contacts = Some(1));
+    for peer in ["a@capulet.lit", "b@capulet.lit", "c@montague.lit"] {
+        let gets = |xml: &str| juliet.receives(&format!("<message from='{peer}'>{xml}</message>"));
+        assert!(gets(keys).is_ok() && gets(event).is_err());
+        assert!(juliet.sends(&format!("<message to='{peer}'>{keys}</message>")));
+        assert!(juliet.sends(&format!(
+            "<iq to='{peer}' type='set' id='1'><a xmlns='b'/></iq>"
+        )));
+        juliet.fixture.reload();
+        assert!(gets(keys).is_ok() && gets(event).is_ok() && !juliet.hears(peer));
+        assert!(gets(&format!("{event}<body>x</body>")).is_err());
+    }
+    assert!(juliet.writes_to("d@capulet.lit"));
+}
+
+#[test]
 fn an_invitation_is_judged_by_an_inviter_that_its_sender_cannot_guess() {
     for juliet in [
         Juliet::refusing_remote(),

@@ -123,6 +123,7 @@ impl Room {
         };
         step.remove(OccupantRecord::KIND, from.as_str());
         self.record_departure(from, left.nick(), step);
+        self.allow_return(from, client.joined_at);
         let last = OccupantClient {
             presence: goodbye.clone(),
             ..client.clone()

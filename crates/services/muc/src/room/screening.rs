@@ -27,6 +27,9 @@ const REJOIN_PERIOD_MS: u64 = 5 * 60 * 1000;
 /// How many joins and presence changes of one account are free in that period. It may have several devices.
 const FREE_REJOINS: u8 = 6;
 
+/// A guest that leaves after at least this time has one free join, in milliseconds.
+const MIN_STAY_MS: u64 = 60 * 1000;
+
 /// The inputs of the defences that all rooms of a node share. By default all defences are off.
 #[derive(Clone, Debug, Default)]
 pub struct RoomDefences {
@@ -46,6 +49,8 @@ pub(super) struct RateLimits {
     /// The free rejoins that each account has used since the disruption at `rejoins_since`.
     rejoins: HashMap<BareJid, u8>,
     rejoins_since: u64,
+    /// The guests who have just left, each with the end of its free join. Another server's restart takes them all at once.
+    departed: HashMap<BareJid, u64>,
 }
 
 impl RateLimits {
@@ -138,6 +143,16 @@ impl Room {
         Ok(())
     }
 
+    pub(super) fn allow_return(&mut self, client: &Jid, joined_at: u64) {
+        let (departed, now) = (&mut self.limits.departed, self.time);
+        if self.access.limits().guest_burst > 0 && joined_at + MIN_STAY_MS <= now {
+            departed.retain(|_, until| now < *until);
+            if departed.len() < self.shared_config.config.get().max_occupants {
+                departed.insert(client.bare(), now + REJOIN_PERIOD_MS);
+            }
+        }
+    }
+
     pub(super) fn is_screened(&self, sender: &Jid) -> bool {
         self.access.is_screened(&self.requester(sender))
     }
@@ -151,6 +166,11 @@ impl Room {
             && now < disrupted_at + REJOIN_PERIOD_MS
             && self.access.is_local(&account)
             && (self.limits).take_rejoin(&account, disrupted_at, max_accounts)
+        {
+            return true;
+        }
+        if event == GuestEvent::Presence
+            && (self.limits.departed.remove(&account)).is_some_and(|until| now < until)
         {
             return true;
         }

@@ -106,6 +106,7 @@ impl Push {
             state
                 .rule
                 .forget(|it| it.own_row().is_some_and(|it| rows.contains(&it)));
+            (state.outbox).withdraw(|it| rows.iter().any(|row| Position::of_own(*row) == it));
         }
     }
 

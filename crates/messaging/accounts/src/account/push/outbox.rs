@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use rookery_stanza::ns;
+use rookery_xml::Element;
+
 use super::notice::{Notice, Position};
 
 /// A refused notification is repeated after a quarter of the time for which its service has failed, within these bounds.
@@ -141,6 +144,20 @@ impl Outbox {
         for (_, slot) in self.devices.iter_mut().filter(|(it, _)| is_meant(**it)) {
             slot.take_if(|it| {
                 it.covers.retain(|(_, it)| !it.is_at_most(position));
+                it.covers.is_empty() && it.notice.position.is_some()
+            });
+        }
+    }
+
+    /// Takes removed messages out of all notifications. One that also stands for others stays, without their text.
+    pub(super) fn withdraw(&mut self, is_removed: impl Fn(Position) -> bool) {
+        for slot in self.devices.values_mut() {
+            slot.take_if(|it| {
+                it.covers.retain(|(_, it)| !is_removed(*it));
+                if it.notice.position.is_some_and(&is_removed) {
+                    it.notice.stanza.retain(|_| false);
+                    it.notice.stanza.append(Element::new("body", ns::CLIENT));
+                }
                 it.covers.is_empty() && it.notice.position.is_some()
             });
         }

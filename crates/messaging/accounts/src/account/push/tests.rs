@@ -298,3 +298,15 @@ fn a_taken_notification_counts_although_a_refused_one_has_replaced_it() {
         assert_eq!(notify(&mut push, DeviceState::Absent, Reach::None), [order]);
     }
 }
+
+#[test]
+fn a_removed_message_is_not_repeated() {
+    let mut push = notified_of([chat(1), chat(2)]);
+    push.answered("2", false, 0);
+    push.forget_rows(&[row(2)]);
+    let (repeated, _) = push.take_retries(1000);
+    assert_eq!(repeated.len(), 1);
+    assert!(!String::from_utf8_lossy(repeated[0].1.stanza.payload()).contains("hi"));
+    push.forget_rows(&[row(1)]);
+    assert_eq!(push.untaken(), 0);
+}

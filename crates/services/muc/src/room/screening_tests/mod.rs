@@ -1,6 +1,6 @@
 //! Tests of the defences against spam, with a fake source of block lists.
 
-use std::sync::atomic::Ordering;
+mod rejoining;
 
 use parking_lot::Mutex;
 use rookery_abuse::{AbuseConfig, AbusePolicy, ListScope, Preset, SpamListSource, SpamLists};
@@ -256,22 +256,6 @@ fn a_banned_user_cannot_use_up_the_limit() {
         fixture.ask("banned@far.example", action);
     }
     assert_eq!(fixture.passes("guest@far.example", SAY), 4);
-}
-
-#[test]
-fn local_users_rejoin_freely_after_a_disruption() {
-    let mut fixture = Fixture::strict();
-    let disrupted_at = &fixture.room.shared_config.defences.disrupted_at;
-    disrupted_at.store(fixture.now, Ordering::Relaxed);
-    for number in 0..300 {
-        assert_eq!(fixture.join(&format!("user{number}@example.org")), "");
-    }
-    let cycle = ACTIONS[9].replace("guest", "user0");
-    assert_eq!(fixture.passes("user0@example.org", &cycle), 5 + 4);
-    assert_eq!(fixture.join("remote@far.example"), WAIT);
-    fixture.now += 5 * 60 * 1000;
-    let joins = (0..20).map(|it| fixture.join(&format!("late{it}@example.org")));
-    assert_eq!(joins.filter(String::is_empty).count(), 5);
 }
 
 #[test]
