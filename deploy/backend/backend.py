@@ -25,7 +25,8 @@ RUDE = re.compile(r"\bvillain\b", re.IGNORECASE)
 
 Json = dict[str, Any]
 
-#: For each user, a cursor in the archive and the conversations up to it. This is only a cache.
+#: For each user, a cursor in the archive and the conversations up to it. This is only a cache: drop
+#: a user's entry when you call `clear_history`.
 inboxes: dict[str, tuple[str, dict[str, Json]]] = {}
 
 
@@ -40,21 +41,32 @@ def sql(statement: str, *values: str) -> list[Any]:
         return database.execute(statement, values).fetchall()
 
 
+def apply(chats: dict[str, Json], message: Json) -> None:
+    kind, peer, body = message["kind"], message["peer"], message["body"] or ""
+    if kind == "message":
+        unread = 0 if message["sent"] else chats.get(peer, {}).get("unread", 0) + 1
+        chats[peer] = {"time": message["time"], "body": body, "unread": unread}
+    elif kind == "marker" and message["sent"] and peer in chats:
+        chats[peer] = chats[peer] | {"unread": 0}
+    elif kind in ("correction", "retraction") and peer in chats:
+        chats[peer] = chats[peer] | {"body": body if kind == "correction" else ""}
+
+
 def list_conversations(user: str) -> Json:
-    """Reads only the messages that are new since the user's last request."""
-    cursor, chats = inboxes.get(user, ("", {}))
-    while True:
-        page, chats = api("list_messages", jid=user, after=cursor, limit=1000), dict(chats)
-        for message in page["messages"]:
-            cursor, peer = message["cursor"], message["peer"]
-            if message["kind"] == "message":
-                unread = 0 if message["sent"] else chats.get(peer, {}).get("unread", 0) + 1
-                chats[peer] = {"time": message["time"], "body": message["body"] or "", "unread": unread}
-            elif message["kind"] == "marker" and message["sent"] and peer in chats:
-                chats[peer] = chats[peer] | {"unread": 0}
-        inboxes[user] = cursor, chats
-        if "next" not in page:
-            break
+    """Reads only the messages behind the cache, which ends where the archive has settled."""
+    cursor, cached = inboxes.get(user, ("", {}))
+    page: Json = {"next": cursor}
+    chats, settled = dict(cached), ""
+    while "next" in page:
+        page = api("list_messages", jid=user, after=page["next"], limit=1000)
+        settled = settled or page["settled"]
+        recent = [it for it in page["messages"] if it["cursor"] > settled]
+        if old := [it for it in page["messages"] if it["cursor"] <= settled]:
+            for message in old:
+                apply(chats, message)
+            inboxes[user] = old[-1]["cursor"], dict(chats)
+        for message in recent:
+            apply(chats, message)
     newest = sorted(chats.items(), key=lambda it: it[1]["time"], reverse=True)[:100]
     items = (
         f"<chat jid={quoteattr(peer)} time='{it['time']}' unread='{it['unread']}'>{escape(it['body'][:100])}</chat>"
@@ -77,7 +89,8 @@ def register_push_token(user: str, xml: str) -> Json:
 def masked(xml: str) -> str | None:
     """Changes only the text of the bodies, so that the message's other payloads stay. `None` if nothing changes."""
     message = parseString(xml)
-    texts = [it for body in message.getElementsByTagNameNS("*", "body") for it in body.childNodes]
+    bodies = message.getElementsByTagNameNS("*", "body")
+    texts = [it for body in bodies for part in (body, *body.getElementsByTagName("*")) for it in part.childNodes]
     rude = [it for it in texts if isinstance(it, Text) and RUDE.search(it.data)]
     for text in rude:
         text.data = RUDE.sub("*******", text.data)

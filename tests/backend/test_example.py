@@ -80,6 +80,11 @@ class Example(unittest.TestCase):
         )
         self.assertEqual([it[1] for it in self.chats(juliet)], ["0", "1"])
 
+        retract = f"<retract xmlns='urn:xmpp:message-retract:1' id='{last}'/>"
+        romeo.send(f"<message to='{juliet.jid}' type='chat' id='undo'>{retract}</message>")
+        juliet.receive("message", "undo")
+        self.assertEqual(self.chats(juliet)[0], (romeo.jid, "0", None))
+
         command = (
             "<command xmlns='http://jabber.org/protocol/commands' node='register-push' action='execute'>{}</command>"
         )

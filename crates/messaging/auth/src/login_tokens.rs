@@ -130,10 +130,9 @@ impl Authenticator {
             self.inner.clock.unix_millis() < it.expires
                 && status.access.is_current(Some(it.credential_version), None)
         });
-        let (keys, stored) = found.ok_or_else(refused)?;
+        let (keys, _) = found.ok_or_else(refused)?;
         login.set_claimed(ClaimedAccount {
             status,
-            grants_until: Some(stored.expires / 1000),
             ..ClaimedAccount::named(Some(account))
         });
         login.set_stored_key_info(StoredScramKeyInfo {

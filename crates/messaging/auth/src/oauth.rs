@@ -63,7 +63,12 @@ pub(crate) fn parse_login_token(message: &[u8], host: &str) -> Result<Credential
         .split_once('@')
         .filter(|(_, domain)| domain.eq_ignore_ascii_case(host));
     let claim = ClaimedIdentity::user(name.map_or(&message.authcid, |(name, _)| name), host);
-    claim.authorize(message.authzid.as_deref())?;
+    // As on ejabberd, the authorization identity may also be the user's name, or have a resource.
+    let authzid = message
+        .authzid
+        .as_deref()
+        .filter(|it| **it != *message.authcid);
+    claim.authorize(authzid.and_then(|it| it.split('/').next()))?;
     Ok(Credential {
         host: host.to_owned(),
         account: claim.account().cloned(),

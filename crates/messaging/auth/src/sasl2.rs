@@ -183,7 +183,9 @@ impl Authenticator {
         let Some(wishes) = login.sasl2_options() else {
             return Ok(SaslStepOutcome::Success(success));
         };
-        let token = requested_token_mechanism(login);
+        // A FAST token would outlast the revocation of a login token.
+        let token = requested_token_mechanism(login)
+            .filter(|_| success.mechanism != SaslMechanism::XOAuth2);
         let arrival = LoginWithoutFastToken {
             account: &success.account,
             access: &login.claimed().status.access,

@@ -4,7 +4,6 @@
 //! passes the same filters, and learns the sender's standing in a room. The wait for the backend follows in the session,
 //! without a permit, so it delays no home and uses none of the node's budget.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
@@ -17,20 +16,43 @@ use rookery_xml::Element;
 use crate::actor::SessionActor;
 use crate::context::SessionContext;
 use crate::link::SessionToConnectionMessage;
+use crate::metrics::SessionLimitLabel;
 
 /// The start of a probe's id. The rest is random, so that nobody else can answer it.
 const PROBE_ID: &str = "rookery-probe-";
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A request fails unless it is posted within this time.
+const POST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client's unanswered requests, by the id of their probes. The pacer bounds their number.
+/// Maximum requests of one session at the backend. The pacer does not bound those of a session without a connection.
+const MAX_POSTED: usize = 8;
+
+/// A client's unanswered requests, oldest first. The pacer's queue bounds their number.
 #[derive(Debug, Default)]
-pub(crate) struct OpenAppRequests(HashMap<String, OpenAppRequest>);
+pub(crate) struct OpenAppRequests {
+    open: Vec<OpenAppRequest>,
+    /// The server has ended the session, perhaps for a ban, so nothing more is posted.
+    is_closed: bool,
+}
 
 #[derive(Debug)]
 struct OpenAppRequest {
+    /// The id of its probe.
+    id: String,
     stanza: Stanza,
-    is_for_room: bool,
-    is_posted: bool,
+    stage: RequestStage,
+}
+
+#[derive(Debug)]
+enum RequestStage {
+    Probing { is_for_room: bool },
+    Ready(Option<RoomStanding>),
+    Posted,
+}
+
+impl OpenAppRequest {
+    fn is_posted(&self) -> bool {
+        matches!(self.stage, RequestStage::Posted)
+    }
 }
 
 impl SessionContext {
@@ -61,14 +83,14 @@ impl SessionActor {
             });
             (probe.from, probe.to) = (stanza.from.clone(), stanza.to.clone());
             let request = OpenAppRequest {
+                id: id.clone(),
                 stanza: std::mem::replace(stanza, probe),
-                is_for_room,
-                is_posted: false,
+                stage: RequestStage::Probing { is_for_room },
             };
-            (self.app_requests.get_or_insert_default().0).insert(id.clone(), request);
-            ctx.run_later(PROBE_TIMEOUT, move |act, ctx| {
+            self.app_requests.get_or_insert_default().open.push(request);
+            ctx.run_later(POST_TIMEOUT, move |act, ctx| {
                 let error = StanzaError::new(Condition::ResourceConstraint);
-                act.on_probe_answered(id, Err(error), ctx);
+                act.on_probe_answered(&id, Err(error), ctx);
             });
         }
     }
@@ -95,8 +117,8 @@ impl SessionActor {
             };
             let id = stanza.id.as_deref().unwrap_or_default().to_owned();
             // The reply follows the rest of this batch.
-            ctx.spawn(wrap_future(async {}).map(|(), act: &mut Self, ctx| {
-                act.on_probe_answered(id, answer, ctx);
+            ctx.spawn(wrap_future(async {}).map(move |(), act: &mut Self, ctx| {
+                act.on_probe_answered(&id, answer, ctx);
             }));
         }
         bytes
@@ -104,54 +126,86 @@ impl SessionActor {
 
     fn on_probe_answered(
         &mut self,
-        id: String,
+        id: &str,
         answer: Result<Option<RoomStanding>, StanzaError>,
         ctx: &mut Context<Self>,
     ) {
-        let open = self.app_requests.as_mut().and_then(|it| it.0.get_mut(&id));
-        let Some(open) = open.filter(|it| !it.is_posted) else {
+        let mut open = self.app_requests.iter_mut().flat_map(|it| &mut it.open);
+        let Some(request) = open.find(|it| it.id == id && !it.is_posted()) else {
             return;
         };
-        let standing = match answer {
-            Ok(standing) => standing,
-            Err(error) => {
-                let reply = open.stanza.error_reply(&error);
-                return self.close_app_request(&id, reply, ctx);
+        match answer {
+            Ok(standing) => {
+                request.stage = RequestStage::Ready(standing);
+                self.post_app_requests(ctx);
             }
+            Err(error) => {
+                if error.condition == Condition::ResourceConstraint {
+                    let limited = &self.shared.metrics.limited;
+                    limited.of(SessionLimitLabel::UnpostedRequests).increment();
+                }
+                let reply = request.stanza.error_reply(&error);
+                self.close_app_request(id, reply, ctx);
+            }
+        }
+    }
+
+    pub(crate) fn has_app_requests(&self) -> bool {
+        self.app_requests
+            .as_ref()
+            .is_some_and(|it| !it.open.is_empty())
+    }
+
+    fn post_app_requests(&mut self, ctx: &mut Context<Self>) {
+        let Some(requests) = self.app_requests.as_mut().filter(|it| !it.is_closed) else {
+            return;
         };
-        open.is_posted = true;
-        let (stanza, registry) = (open.stanza.clone(), &self.shared.registry);
-        let reply = registry.hooks().answer(AppRequest {
-            address: stanza.from.as_ref().and_then(|it| registry.address(it)),
-            stanza,
-            standing,
-        });
-        ctx.spawn(wrap_future(reply).map(move |reply, act: &mut Self, ctx| {
-            act.close_app_request(&id, reply, ctx);
-        }));
+        let posted = requests.open.iter().filter(|it| it.is_posted()).count();
+        let ready = requests
+            .open
+            .iter_mut()
+            .filter(|it| matches!(it.stage, RequestStage::Ready(_)));
+        for request in ready.take(MAX_POSTED.saturating_sub(posted)) {
+            let standing = match std::mem::replace(&mut request.stage, RequestStage::Posted) {
+                RequestStage::Ready(standing) => standing,
+                _ => None,
+            };
+            let (id, stanza) = (request.id.clone(), request.stanza.clone());
+            let registry = &self.shared.registry;
+            let reply = registry.hooks().answer(AppRequest {
+                address: stanza.from.as_ref().and_then(|it| registry.address(it)),
+                stanza,
+                standing,
+            });
+            ctx.spawn(wrap_future(reply).map(move |reply, act: &mut Self, ctx| {
+                act.close_app_request(&id, reply, ctx);
+            }));
+        }
     }
 
     fn close_app_request(&mut self, id: &str, reply: Option<Stanza>, ctx: &mut Context<Self>) {
-        if self
-            .app_requests
-            .as_mut()
-            .and_then(|it| it.0.remove(id))
-            .is_some()
+        if let Some(requests) = &mut self.app_requests
+            && let Some(index) = requests.open.iter().position(|it| it.id == id)
         {
-            self.app_requests.take_if(|it| it.0.is_empty());
+            requests.open.remove(index);
+            self.app_requests
+                .take_if(|it| it.open.is_empty() && !it.is_closed);
             self.send_hook_replies(reply.into_iter().map(Into::into).collect(), ctx);
+            self.post_app_requests(ctx);
             self.continue_transfer(ctx);
         }
     }
 
-    /// Answers all open and waiting requests with an error, because the stream ends before their replies can come.
+    /// Answers all open and waiting requests with an error and posts no more, because the server ends the session.
     pub(crate) fn refuse_app_requests(&mut self) {
-        let open = self.app_requests.take().unwrap_or_default().0.into_values();
+        let requests = self.app_requests.get_or_insert_default();
+        requests.is_closed = true;
+        let open = std::mem::take(&mut requests.open).into_iter();
         let requests = open
             .map(|it| it.stanza)
             .chain(self.take_waiting_app_requests());
         let error =
-            StanzaError::new(Condition::ResourceConstraint).with_text("the server is stopping");
+            StanzaError::new(Condition::ResourceConstraint).with_text("the session has ended");
         // A connection that closes withholds its queued stanzas, but not the session's own output.
         for reply in requests.filter_map(|it| it.error_reply(&error)) {
             let mut xml = Vec::new();
@@ -161,12 +215,13 @@ impl SessionActor {
     }
 
     /// Posts the last requests of a session that has ended, and so gets no answer to their probes. Those for a room need
-    /// that answer.
+    /// that answer, and time out.
     pub(crate) fn post_last_app_requests(&mut self, ctx: &mut Context<Self>) {
-        let open = self.app_requests.iter().flat_map(|it| &it.0);
-        let own = open.filter(|(_, it)| !it.is_for_room);
-        for id in own.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.on_probe_answered(id, Ok(None), ctx);
+        for request in self.app_requests.iter_mut().flat_map(|it| &mut it.open) {
+            if let RequestStage::Probing { is_for_room: false } = request.stage {
+                request.stage = RequestStage::Ready(None);
+            }
         }
+        self.post_app_requests(ctx);
     }
 }

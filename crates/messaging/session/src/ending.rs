@@ -51,10 +51,7 @@ impl SessionActor {
     pub(crate) fn end(&mut self, last: SessionToConnectionMessage, ctx: &mut SessionActixContext) {
         match self.attachment {
             SessionConnectionState::Connected(_) => {
-                if let SessionToConnectionMessage::Close(SessionCloseReason::SystemShutdown) = last
-                {
-                    self.refuse_app_requests();
-                }
+                self.refuse_app_requests();
                 if let SessionToConnectionMessage::Close(_) = last {
                     self.send_final_ack();
                 }
@@ -63,7 +60,10 @@ impl SessionActor {
             }
             SessionConnectionState::Detached => match DetachedSessionEndReason::of(&last) {
                 DetachedSessionEndReason::Stopped if self.will_be_saved() => {}
-                why => self.end_detached(why, ctx),
+                why => {
+                    self.refuse_app_requests();
+                    self.end_detached(why, ctx);
+                }
             },
             SessionConnectionState::Ending
             | SessionConnectionState::Ended

@@ -50,6 +50,8 @@ label! {
         OpenRequests = "open_requests",
         /// A large IQ result did not fit into a client's output queue, and became an error.
         LargeResults = "large_results",
+        /// An app's request was not posted to its backend in time.
+        UnpostedRequests = "unposted_requests",
     }
 }
 
@@ -117,6 +119,7 @@ impl SessionMetrics {
                  `in_flight`: too many of its stanzas are being processed. `unread_bytes`: its \
                  input is paused until it reads. `outgoing_bytes`: its output queue is full. \
                  `open_requests`: its requests wait for room in that queue. \
+                 `unposted_requests`: its request did not get to a backend in time. \
                  `home_queue`, `connection_queue`: an internal queue is full.",
             ),
             duplicates: registry.counter(

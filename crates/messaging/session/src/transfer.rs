@@ -163,13 +163,14 @@ impl SessionActor {
             self.is_connection_closed,
             self.shared.session_transfer.clone(),
         );
+        let has_app_requests = self.has_app_requests();
         let Some(managed) = &mut self.managed else {
             return;
         };
         let is_settled = is_connection_closed
             && managed.core.unsettled() == 0
             && self.unchecked.is_none()
-            && self.app_requests.is_none();
+            && !has_app_requests;
         let settling =
             |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Settling;
         let leaving = managed.transfer.as_mut().filter(settling);

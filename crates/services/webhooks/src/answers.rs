@@ -83,7 +83,7 @@ pub(crate) fn rewrite(
     xml: &str,
     limits: &XmlLimits,
 ) -> Result<Stanza, &'static str> {
-    let name = original.kind.name();
+    let (name, xml) = (original.kind.name(), without_declaration(xml));
     if matches!(original.kind, StanzaType::Iq(_)) {
         return Err("only a message or presence can be rewritten");
     }
@@ -115,22 +115,37 @@ pub(crate) fn parse_reply(
         return Err(invalid("it names an unknown id"));
     }
     let xml = reply.xml.unwrap_or_default();
-    let payload = parse(format!("<message>{xml}</message>"), limits)
-        .filter(|it| has_only_payloads(it) && it.names().len() <= 1 && !it.has("error", ns::CLIENT))
-        .and_then(|it| it.children().ok())
-        .ok_or(invalid(
-            "xml must be one payload element within a client's limits",
-        ))?
-        .pop();
+    // RFC 6120 §8.2.3 allows a result one payload, but ejabberd's modules send several, and their apps expect that.
+    let most = if reply.error.is_some() { 1 } else { usize::MAX };
+    let mut payloads = parse(
+        format!("<message>{}</message>", without_declaration(&xml)),
+        limits,
+    )
+    .filter(|it| has_only_payloads(it) && it.names().len() <= most && !it.has("error", ns::CLIENT))
+    .and_then(|it| it.children().ok())
+    .ok_or(invalid(
+        "xml must be payload elements within a client's limits, and at most one for an error",
+    ))?;
     let Some(name) = reply.error else {
-        return Ok(Some(request.result_reply(payload)));
+        let result = request.result_reply(None);
+        return Ok(Some(
+            payloads.into_iter().fold(result, Stanza::with_payload),
+        ));
     };
     let mut error = with_reason(Condition::from_name(&name), reply.reason);
     if error.condition.as_str() != name {
         return Err(invalid("error must be a condition of RFC 6120 §8.3.3"));
     }
-    error.application = payload.map(Box::new);
+    error.application = payloads.pop().map(Box::new);
     Ok(request.error_reply(&error))
+}
+
+/// Many serialisers start with an XML declaration.
+fn without_declaration(xml: &str) -> &str {
+    let rest = xml
+        .strip_prefix("<?xml ")
+        .and_then(|it| it.split_once("?>"));
+    rest.map_or(xml, |(_, rest)| rest)
 }
 
 fn parse(xml: String, limits: &XmlLimits) -> Option<Stanza> {
@@ -152,7 +167,8 @@ fn with_reason(condition: Condition, reason: Option<String>) -> StanzaError {
     // JSON allows characters that would end the client's XML stream.
     let is_allowed = |it: &char| !it.is_control() && !matches!(it, '\u{FFFE}' | '\u{FFFF}');
     let text = |it: String| {
-        it.chars()
+        it.replace(['\n', '\t'], " ")
+            .chars()
             .filter(is_allowed)
             .take(MAX_REASON_CHARS)
             .collect::<String>()
@@ -234,11 +250,9 @@ mod tests {
     #[test]
     fn a_reply_has_a_payload_none_or_an_error() {
         assert!(reply(&json!({"id": "e"})).unwrap().names().is_empty());
-        assert!(
-            reply(&json!({"id": "e", "xml": "<r xmlns='app'/>"}))
-                .unwrap()
-                .has("r", "app")
-        );
+        let xml = "<?xml version='1.0'?>\n<r xmlns='app'/><s xmlns='app'/>";
+        let result = reply(&json!({"id": "e", "xml": xml})).unwrap();
+        assert!(result.has("r", "app") && result.has("s", "app"));
         let error =
             json!({"id": "e", "error": "forbidden", "reason": "<no>", "xml": "<why xmlns='app'/>"});
         let error = written(&reply(&error).unwrap());
@@ -249,7 +263,7 @@ mod tests {
             json!({"id": "other"}),
             json!({"id": "e", "eror": "forbidden"}),
             json!({"id": "e", "error": "no-such-condition"}),
-            json!({"id": "e", "xml": "<a/><b/>"}),
+            json!({"id": "e", "error": "forbidden", "xml": "<a/><b/>"}),
             json!({"id": "e", "xml": "<iq type='result' id='1'/>"}),
             json!({"id": "e", "xml": "text"}),
         ] {
@@ -267,7 +281,7 @@ mod tests {
             }
             if let Some(new) = reply(&json!({"id": "e", "xml": xml})) {
                 let new = stanza(&written(&new));
-                prop_assert!(new.kind.is_response() && new.names().len() <= 1);
+                prop_assert!(new.kind.is_response());
                 prop_assert_eq!((new.from, new.to, new.id), (request.to, request.from, request.id));
             }
         }

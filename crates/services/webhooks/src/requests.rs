@@ -69,8 +69,9 @@ impl WebhookState {
     /// repeated.
     pub(crate) async fn answer(self: Arc<Self>, request: AppRequest) -> Option<Stanza> {
         let error = StanzaError::new(Condition::ResourceConstraint);
-        let failure = (request.stanza)
-            .error_reply(&error.with_text("the backend has not answered; try again later"));
+        let failure = (request.stanza).error_reply(
+            &error.with_text("the backend has given no valid answer; try again later"),
+        );
         let backend = RequestTarget::of(&request.stanza, |_| true)
             .and_then(|it| self.backend_of(&request.stanza, it));
         let (state, (reply, replied)) = (Arc::clone(&self), oneshot::channel());

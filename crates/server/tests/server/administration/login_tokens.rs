@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::fixture::{TENANT, expect, online, options, options_with, request, run, try_run};
 
-/// Returns `success`, or the condition of the failure.
+/// Returns `success`, or the condition of the failure. `user` may start with an authorization identity and `|`.
 async fn log_in(server: &Server, user: &str, token: &str) -> String {
     let mut client = Client::connect(server.c2s).await.unwrap();
     client.open("localhost").await.unwrap();
@@ -17,7 +17,8 @@ async fn log_in(server: &Server, user: &str, token: &str) -> String {
         .await
         .unwrap();
     client.open("localhost").await.unwrap();
-    let message = STANDARD.encode(format!("\0{user}\0{token}"));
+    let (authzid, user) = user.split_once('|').unwrap_or(("", user));
+    let message = STANDARD.encode(format!("{authzid}\0{user}\0{token}"));
     let auth = format!(
         "<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='X-OAUTH2'>{message}</auth>"
     );
@@ -52,6 +53,9 @@ async fn a_token_logs_in_its_own_account_until_it_expires_or_is_revoked() {
     for (user, secret, expected) in [
         ("alice", &*token, "success"),
         ("alice@localhost", &token, "success"),
+        ("alice|alice", &token, "success"),
+        ("alice@localhost/app|alice", &token, "success"),
+        ("bob@localhost|alice", &token, "invalid-authzid"),
         ("bob", &token, "not-authorized"),
         ("nobody", &token, "not-authorized"),
         ("alice", Server::PASSWORD, "not-authorized"),

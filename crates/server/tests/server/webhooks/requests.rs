@@ -219,6 +219,39 @@ async fn open_requests_hold_up_no_other_stanza_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_ended_session_keeps_its_bound_and_a_revoked_one_posts_nothing() {
+    let (mut service, server) = start("").await;
+    let burst = format!("<iq type='set' id='same'>{QUERY}</iq>").repeat(30);
+    for (user, ending, expected) in [("romeo", "", 8), ("juliet", "</stream:stream>", 30)] {
+        let mut client = online(&server, user).await;
+        client.send(format!("{burst}{ending}")).await.unwrap();
+        let mut posted = Vec::new();
+        for _ in 0..8 {
+            posted.push(service.next().await.unwrap());
+        }
+        if ending.is_empty() {
+            run(&server, &["user", "ban", "romeo@localhost"]);
+        }
+        // Another session's request is the next one, so none of the burst is on its way.
+        let mut nurse = online(&server, "nurse").await;
+        request(&mut nurse, "", QUERY).await;
+        let next = reply(service.next().await.unwrap(), json!({}));
+        assert!(
+            next["from"].as_str().unwrap().starts_with("nurse@"),
+            "{next}"
+        );
+        for request in posted {
+            reply(request, json!({}));
+        }
+        for _ in 8..expected {
+            let next = reply(service.next().await.unwrap(), json!({}));
+            assert!(next["from"].as_str().unwrap().starts_with(user), "{next}");
+        }
+    }
+    assert!(!service.has_request());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_outlasts_its_connection_and_is_answered_in_a_shutdown() {
     let (mut service, mut server) = start("[shutdown]\ngrace_seconds = 0").await;
     let mut nurse = online(&server, "nurse").await;

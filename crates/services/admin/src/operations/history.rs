@@ -15,6 +15,8 @@ use super::prelude::*;
 
 /// Number of messages that are removed at a time.
 const BATCH: usize = 500;
+/// A message's id is taken before its write. That write has ended after this time, in milliseconds.
+const SETTLE_MS: u64 = 60_000;
 
 /// List the archived messages of an account or a room with their content, oldest first.
 ///
@@ -37,12 +39,15 @@ pub(super) struct ListMessages {
 }
 
 /// A page of an archive.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct ArchivedMessages {
     messages: Vec<ArchivedMessage>,
     /// The value of `after` for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
+    /// The list is final up to this cursor. An account's list merges several archives, so a message can still appear
+    /// among the later ones.
+    settled: String,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -56,7 +61,8 @@ struct ArchivedMessage {
     peer: String,
     /// Whether the account has written it.
     sent: bool,
-    /// `message` for a text, a file or encrypted content; `marker` for a displayed marker (XEP-0333); otherwise `other`.
+    /// `message` for a text, a file or encrypted content; `marker` for a displayed marker (XEP-0333); `correction`
+    /// (XEP-0308); `retraction` (XEP-0424); otherwise `other`.
     kind: String,
     body: Option<String>,
     xml: String,
@@ -77,12 +83,18 @@ impl Operation for ListMessages {
             .map(str::parse::<StoredMessageId>);
         let after =
             (after.transpose()).map_err(|error| AdminError::invalid_value("after", error))?;
+        let settled = StoredMessageId::order_at(cx.now().saturating_sub(SETTLE_MS));
+        let settled = StoredMessageId::from_halves(settled, 0).to_string();
         let subscriptions = if is_room {
             cx.rooms()?.show(owner.as_str()).await?;
             if let Some(rooms) = &cx.user_rooms
                 && !rooms.has_archive(owner).await?
             {
-                return Ok(ArchivedMessages::default());
+                return Ok(ArchivedMessages {
+                    messages: Vec::new(),
+                    next: None,
+                    settled,
+                });
             }
             Vec::new()
         } else {
@@ -111,6 +123,7 @@ impl Operation for ListMessages {
         Ok(ArchivedMessages {
             next: last.map(|it| it.id.to_string()),
             messages: page.rows.iter().map(describe).collect(),
+            settled,
         })
     }
 }
@@ -122,7 +135,7 @@ impl ArchivedMessage {
         is_room: bool,
         subscriptions: &[Subscription],
     ) -> Self {
-        use MessageContentKind::{Body, Encrypted, File, Marker};
+        use MessageContentKind::{Body, Correction, Encrypted, File, Marker, Retraction};
         let stanza = Stanza::parse_trusted(row.payload.clone()).ok();
         let message = stanza.as_ref().map(mucsub::content);
         let is_own = |from: &Jid| {
@@ -154,6 +167,8 @@ impl ArchivedMessage {
             {
                 Some(Body | File | Encrypted) => "message",
                 Some(Marker) => "marker",
+                Some(Correction) => "correction",
+                Some(Retraction) => "retraction",
                 _ => "other",
             }
             .to_owned(),

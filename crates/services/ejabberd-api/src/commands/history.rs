@@ -4,6 +4,8 @@ use super::prelude::*;
 
 /// The length of a room's history on ejabberd.
 const ROOM_HISTORY: usize = 20;
+/// The history is taken from this many archived messages. Most may be markers.
+const SCANNED: usize = 1000;
 
 pub(super) async fn remove_mam_for_user(call: &Call) -> CommandResult<Reply> {
     clear(call, None).await
@@ -21,11 +23,12 @@ async fn clear(call: &Call, peer: Option<&str>) -> CommandResult<Reply> {
 }
 
 pub(super) async fn get_room_history(call: &Call) -> CommandResult<Reply> {
-    let request = json!({ "jid": call.arguments.room()?, "newest": true, "limit": ROOM_HISTORY });
+    let request = json!({ "jid": call.arguments.room()?, "newest": true, "limit": SCANNED });
     let page = call.perform("list_messages", request).await;
     let page = page.reword(ErrorCode::RoomNotFound, "The room does not exist.")?;
-    let entry = |it: &Value| json!({ "timestamp": it.text("time"), "message": it.text("xml") });
-    Ok(Reply::Json(
-        page.rows("messages").iter().map(entry).collect(),
-    ))
+    let is_said = |it: &&Value| it.text("kind") == "message" || it["body"].is_string();
+    let said: Vec<_> = page.rows("messages").iter().filter(is_said).collect();
+    let last = said.iter().skip(said.len().saturating_sub(ROOM_HISTORY));
+    let entry = |it: &&Value| json!({ "timestamp": it.text("time"), "message": it.text("xml") });
+    Ok(Reply::Json(last.map(entry).collect()))
 }

@@ -61,7 +61,7 @@ pub(super) async fn get_presence(call: &Call) -> CommandResult<Reply> {
 
 pub(super) async fn set_presence(call: &Call) -> CommandResult<Reply> {
     let show = match (call.arguments.text("type")?, call.arguments.text("show")?) {
-        ("available", "" | "undefined") => "available",
+        ("available", "" | "undefined" | "online") => "available",
         ("available", show) => show,
         ("unavailable", _) => "unavailable",
         _ => return Err(invalid("type", "must be available or unavailable")),

@@ -29,25 +29,22 @@ struct FieldPath<'a> {
 }
 
 pub(super) async fn get_vcard(call: &Call) -> CommandResult<Reply> {
-    Ok(Reply::Named(
-        "content",
-        values(call).await?.swap_remove(0).into(),
-    ))
+    Ok(Reply::Named("content", value(call).await?.into()))
 }
 
+/// Despite its name, ejabberd lists only the first value.
 pub(super) async fn get_vcard2_multi(call: &Call) -> CommandResult<Reply> {
-    Ok(Reply::Json(values(call).await?.into()))
+    Ok(Reply::Json(vec![value(call).await?].into()))
 }
 
-/// The values of the requested field. Fails if there is none.
-async fn values(call: &Call) -> CommandResult<Vec<String>> {
+/// The first value of the requested field. Fails if there is none.
+async fn value(call: &Call) -> CommandResult<String> {
     let path = FieldPath::of(call)?;
     let card = read(call)
         .await?
         .filter(|it| it.children().next().is_some());
     let card = card.ok_or_else(|| CommandError::bad_request("error_no_vcard_found"))?;
-    let values = Some(path.get(&card)).filter(|it| !it.is_empty());
-    values.ok_or_else(|| CommandError::bad_request("error_no_value_found_in_vcard"))
+    (path.get(&card)).ok_or_else(|| CommandError::bad_request("error_no_value_found_in_vcard"))
 }
 
 pub(super) async fn get_vcard2(call: &Call) -> CommandResult<Reply> {
@@ -140,14 +137,10 @@ impl<'a> FieldPath<'a> {
                 .is_none_or(|it| field.child(it, VCARD).is_some())
     }
 
-    fn get(self, card: &Element) -> Vec<String> {
-        // ejabberd reads only the first field of a name.
-        let fields = card.children().find(|it| self.matches(it)).into_iter();
-        let values = fields.flat_map(|field| match self.child {
-            Some(child) => field.children().filter(|it| it.is(child, VCARD)).collect(),
-            None => vec![field],
-        });
-        values.map(|it| it.text().into_owned()).collect()
+    fn get(self, card: &Element) -> Option<String> {
+        let field = card.children().find(|it| self.matches(it))?;
+        let value = (self.child).map_or(Some(field), |child| field.child(child, VCARD))?;
+        Some(value.text().into_owned())
     }
 
     fn set(self, card: Element, content: &str) -> Element {
@@ -194,7 +187,7 @@ mod tests {
             card = path.set(card, &index.to_string());
         }
         assert_eq!(
-            paths.map(|it| it.get(&card).concat()),
+            paths.map(|it| it.get(&card).unwrap_or_default()),
             ["5", "6", "7", "8", "9"]
         );
         assert_eq!(card.children().count(), 4);
