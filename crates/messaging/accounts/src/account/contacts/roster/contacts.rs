@@ -110,8 +110,13 @@ impl CompactRosterEntries {
 
     /// The index of this JID, or the index at which to insert it.
     fn find(&self, jid: &str) -> Result<usize, usize> {
-        self.entries
-            .binary_search_by(|entry| self.view(entry).jid().cmp(jid))
+        // The terminator sorts first, so the comparison need not search for the end of the entry's JID.
+        self.entries.binary_search_by(|entry| {
+            let texts = self.view(entry).texts.as_bytes();
+            let (head, rest) = texts.split_at(jid.len().min(texts.len()));
+            let end = || rest.first().cmp(&Some(&(TERMINATOR as u8)));
+            head.cmp(jid.as_bytes()).then_with(end)
+        })
     }
 
     /// The offset in the string buffer at which the contact with index `at` begins. The buffer's
