@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     fn item() -> impl Strategy<Value = RosterItem> {
-        let jid = "[a-c]{1,2}@(a|b)\\.example";
+        let jid = "[a-c]{1,2}@(a|b)\\.ex(ample)?";
         let name = proptest::option::of("[a-zé ]{1,4}");
         let groups = proptest::collection::vec("[a-zé ]{1,4}", 0..3);
         let request = proptest::option::of(proptest::collection::vec(any::<u8>(), 0..3));
