@@ -83,6 +83,8 @@ def register_push_token(user: str, xml: str) -> Json:
     if not values or not isinstance(token := values[0].firstChild, Text):
         return {"error": "bad-request", "reason": "The field `token` is missing."}
     sql("INSERT OR REPLACE INTO tokens VALUES (?, ?)", token.data, user)
+    if not api("user_exists", jid=user)["exists"]:  # The event `account.deleted` can overtake a request.
+        sql("DELETE FROM tokens WHERE user = ?", user)
     return {"xml": "<command xmlns='http://jabber.org/protocol/commands' node='register-push' status='completed'/>"}
 
 

@@ -6,9 +6,10 @@ use std::process::Command;
 use super::InstructionCountError;
 use super::baseline::InstructionAndAllocCounts;
 
-/// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up.
+/// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up,
+/// which varies by some 50,000 instructions between runs.
 const SHORT_RUN_ITERATIONS: u64 = 50;
-const LONG_RUN_ITERATIONS: u64 = 250;
+const LONG_RUN_ITERATIONS: u64 = 1050;
 
 /// Counts the instructions and allocations of one iteration of a benchmark case.
 pub(super) fn cost(

@@ -68,7 +68,10 @@ pub(crate) fn of<'a>(
     for identity in identities.collect::<BTreeSet<_>>() {
         info.push(identity_element(identity));
     }
-    for feature in features.collect::<BTreeSet<_>>() {
+    let mut features: Vec<_> = features.collect();
+    features.sort_unstable();
+    features.dedup();
+    for feature in features {
         info.push(Element::new("feature", ns::DISCO_INFO).with_attribute("var", *feature));
     }
     info
