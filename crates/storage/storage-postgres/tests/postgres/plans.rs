@@ -199,7 +199,10 @@ async fn use_logs(store: &PostgresStore, account: &BareJid) {
     store.tail(account).await.unwrap();
     store.span(account).await.unwrap();
     scan_many(store, account).await;
-    store.unarchive(account, &ids[2..3]).await.unwrap();
+    store
+        .unarchive(account, &[*ids.get(2).unwrap()])
+        .await
+        .unwrap();
     store
         .replace(account, *ids.last().unwrap(), "<message/>".into())
         .await
