@@ -6,10 +6,9 @@ use std::process::Command;
 use super::InstructionCountError;
 use super::baseline::InstructionAndAllocCounts;
 
-/// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up,
-/// which varies by some 50,000 instructions between runs.
+/// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up.
 const SHORT_RUN_ITERATIONS: u64 = 50;
-const LONG_RUN_ITERATIONS: u64 = 1050;
+const LONG_RUN_ITERATIONS: u64 = 250;
 
 /// Counts the instructions and allocations of one iteration of a benchmark case.
 pub(super) fn cost(
