@@ -170,7 +170,7 @@ groups:
       - alert: RookeryWebhooksFailing
         expr: |
           max by (namespace, job) (
-            sum by (namespace, job, kind) (rate(rookery_webhook_requests_total{kind!~"host_.*",result!="ok"}[4m]))
+            sum by (namespace, job, kind) (rate(rookery_webhook_requests_total{kind!~"host_events|host_request",result!="ok"}[4m]))
               / sum by (namespace, job, kind) (rate(rookery_webhook_requests_total[4m])) > 0.1
           )
           or
