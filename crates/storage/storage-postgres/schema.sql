@@ -2121,11 +2121,12 @@ END $$;
 -- Takes messages out of a log's archive, and returns how many were in it. Their undelivered copies stay.
 CREATE FUNCTION rookery.unarchive(log_host text, log_localpart text, sort_keys bigint[], salts bigint[]) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET enable_seqscan = off
-SET enable_indexscan = on SET jit = off AS $$
+SET enable_bitmapscan = off SET enable_sort = off SET enable_indexscan = on SET jit = off AS $$
 DECLARE
     state rookery.logs;
     low bigint;
     high bigint;
+    places tid[];
     removed bigint[];
     oldest record;
     newest record;
@@ -2135,13 +2136,17 @@ BEGIN
         RETURN 0;
     END IF;
     SELECT greatest(min(it), state.first_key), max(it) INTO low, high FROM unnest(sort_keys) AS it;
-    WITH deleted AS (
-        DELETE FROM rookery.archive
-        WHERE log = state.id AND sort_key BETWEEN low AND high AND sort_key = ANY (sort_keys)
+    -- The order forces the primary key. With stale statistics, a plain DELETE reads all of another index.
+    SELECT array_agg(place), coalesce(array_agg(sort_key), '{}') INTO places, removed FROM (
+        SELECT ctid AS place, sort_key FROM rookery.archive
+        WHERE log = state.id AND sort_key BETWEEN low AND high AND sort_key + 0 = ANY (sort_keys)
             AND salt = salts[array_position(sort_keys, sort_key)]
-        RETURNING sort_key
-    )
-    SELECT coalesce(array_agg(sort_key), '{}') INTO removed FROM deleted;
+        ORDER BY sort_key FOR UPDATE
+    ) AS _;
+    PERFORM set_config('enable_indexscan', 'off', true);
+    DELETE FROM rookery.archive
+    WHERE ctid = ANY (places) AND log = state.id AND sort_key BETWEEN low AND high AND sort_key = ANY (removed);
+    PERFORM set_config('enable_indexscan', 'on', true);
     UPDATE rookery.undelivered SET was_archived = false WHERE log = state.id AND sort_key = ANY (removed);
     SELECT sort_key, salt INTO oldest FROM rookery.read_archive(log_host, log_localpart, 0, NULL, false, 0, 0);
     SELECT sort_key, salt INTO newest FROM rookery.read_archive(log_host, log_localpart, 0, NULL, true, 0, 0);
