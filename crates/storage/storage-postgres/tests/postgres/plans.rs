@@ -199,10 +199,8 @@ async fn use_logs(store: &PostgresStore, account: &BareJid) {
     store.tail(account).await.unwrap();
     store.span(account).await.unwrap();
     scan_many(store, account).await;
-    store
-        .unarchive(account, &[*ids.get(2).unwrap()])
-        .await
-        .unwrap();
+    let third: Vec<_> = ids.iter().copied().skip(2).take(1).collect();
+    assert_eq!(store.unarchive(account, &third).await.unwrap(), 1);
     store
         .replace(account, *ids.last().unwrap(), "<message/>".into())
         .await
