@@ -41,7 +41,7 @@ struct Question {
     json: Box<[u8]>,
 }
 
-/// What the service has said about a [`Check`] so far.
+/// The service's verdict on a [`Check`] so far.
 #[derive(Clone)]
 struct Outcome {
     /// `None` if a request has failed.
