@@ -51,10 +51,12 @@ impl PubsubRequestProcessor<'_> {
             Some(it) if it.pending => {
                 return Err(specific(Condition::NotAuthorized, "pending-subscription"));
             }
-            // §6.1.6: a repeated request returns the current state.
+            // §6.1.6: a repeated request is answered as if it had just been approved, so with the last item (§6.1.7).
             Some(it) => {
-                let state = subscription(PUBSUB, name, &jid, it.state());
-                return Ok(PubsubAction::Answer(Some(answer(state))));
+                let mut change = self.change(name, PubsubNode::clone(node));
+                change.answer = Some(answer(subscription(PUBSUB, name, &jid, it.state())));
+                change.notices = Vec::from_iter(self.last_item_for_subscriber(name, node, &jid));
+                return Ok(PubsubAction::Change(Box::new(change)));
             }
             None => {}
         }
