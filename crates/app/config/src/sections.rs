@@ -252,7 +252,7 @@ pub struct ShutdownConfig {
     /// only if `/readyz` was requested within the last minute.
     pub grace_seconds: u64,
     /// How many seconds shutdown may take after the grace period, to disconnect clients and save state. A cluster node
-    /// has half of this time to move its sessions: allow 9 seconds per 1000 sessions.
+    /// has half of this time to move its sessions: allow 19 seconds of timeout per 1000 sessions on each core.
     pub timeout_seconds: u64,
 }
 

@@ -28,7 +28,7 @@ const STOP_SECONDS: u64 = 2;
 /// `[listener.ops]`: metrics, probes and administration over HTTP.
 ///
 /// Serves `/metrics`, `/livez`, `/readyz`, `/readyz?verbose`, `/startupz`, `/admin/v1` and `/console/`. The last two need
-/// a token from `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
+/// a token from `rookery token create` or `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OpsListenerConfig {

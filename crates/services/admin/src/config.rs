@@ -17,7 +17,7 @@ pub struct AdminConfig {
     /// The default is `admin.sock` in `data_dir`.
     pub socket: Option<PathBuf>,
     /// The accounts that may administer their own host from an XMPP client (XEP-0133), with the role `admin`. Remove an
-    /// account from this list before you delete it, or whoever registers its name becomes an administrator.
+    /// account from this list before you delete it, or the next user of its name becomes an administrator.
     #[schemars(extend("x-reload" = true))]
     pub accounts: Vec<String>,
     /// The bearer tokens that the administration API accepts.

@@ -9,7 +9,8 @@ use crate::operation::{AnyOperation, JsonFields, PATH_PREFIX};
 
 const ABOUT: &str = "\
 The API that the `rookery` commands and the console use. It is served on the local socket `admin.sock` in `data_dir`, \
-without a token, and on `[listener.ops]`, with a token from `[[admin.token]]`. Every response is an object whose field \
+without a token, and on `[listener.ops]`, with a token from `rookery token create` or `[[admin.token]]`. \
+Every response is an object whose field \
 `answer` names its kind. If a response has the field `next`, repeat the request with that value as `after`. \
 Every error has a stable `code`.";
 
