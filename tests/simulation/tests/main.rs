@@ -8,7 +8,7 @@
 //! * [`simulator`]: drives the clients and injects faults
 //! * [`node`]: a server process. Wrappers around its ports report to the checker and implement the mutants
 //! * [`disk`]: the message log, which outlives processes
-//! * [`promises`]: the checker of the guarantees
+//! * [`checker`]: the checker of the guarantees
 //! * [`scenarios`]: scripted regression tests for bugs that a seed once found
 //! * [`followers`]: runs with subscribers and phones that follow rooms
 //! * [`cluster`]: models of consensus and of the network between nodes

@@ -78,10 +78,9 @@ impl UndeliveredMessageHandler for SimulatedPush {
             return Vec::new();
         }
         let messages: Vec<_> = messages.iter().map(|it| it.stanza).collect();
-        let number = self
-            .context
-            .checker()
-            .push_requested(account.jid, device, &messages);
+        let mut checker = self.context.checker();
+        checker.acts(self.process.node, account.jid);
+        let number = checker.push_requested(account.jid, device, &messages);
         let request = Stanza::iq(IqType::Set, format!("{NOTIFICATION_ID_PREFIX}{number}"));
         let request = request
             .with_from(account.jid.to_jid())

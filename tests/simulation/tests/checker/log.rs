@@ -39,10 +39,13 @@ impl Checker {
     /// append to it.
     pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
         if let Some(former) = self.owners.insert(key.clone(), node) {
-            self.faults
-                .hosted
-                .insert((key.clone(), former), Instant::now());
+            self.acts(former, key);
         }
+    }
+
+    /// Records that a node has the actor of `key`. A partitioned node keeps it after another node has opened the log.
+    pub(crate) fn acts(&mut self, node: usize, key: &BareJid) {
+        (self.faults.hosted).insert((key.clone(), node), Instant::now());
     }
 
     /// Checks that `node`, which is appending to the message log of `key`, is the node that opened that log most

@@ -272,7 +272,12 @@ impl Checker {
 
     /// Records stanzas that a session passes to its account's actor. `is_refused` means that the actor's queue was
     /// full.
-    pub(crate) fn submitted(&mut self, batch: &[Stanza], is_refused: bool) {
+    pub(crate) fn submitted(
+        &mut self,
+        batch: &[Stanza],
+        credit: &Arc<SenderCredit>,
+        is_refused: bool,
+    ) {
         for stanza in batch {
             self.log_event(|| {
                 let by = stanza.from.as_ref().map(Jid::as_str).unwrap_or_default();
@@ -293,8 +298,10 @@ impl Checker {
                 request.is_read = true;
                 request.is_left_to_client &= !is_answer;
             }
-            if let (Some(message), true) = (self.messages.get_mut(&number), is_refused) {
-                message.is_bounced = true;
+            if let Some(message) = self.messages.get_mut(&number) {
+                message.is_bounced |= is_refused;
+                // A stanza that has waited behind a request proceeds on the credit of the client's latest write.
+                message.credit = Some(Arc::clone(credit));
             }
         }
     }

@@ -215,7 +215,7 @@ impl rookery_delivery::AccountActors for InstrumentedAccountActors {
             return Ok(());
         }
         let is_busy = self.is_busy(session);
-        self.context.checker().submitted(&batch, is_busy);
+        (self.context.checker()).submitted(&batch, permit.credit(), is_busy);
         if is_busy {
             return Err(AccountMailboxFull(batch));
         }
