@@ -40,9 +40,11 @@ pub enum UnexpectedFileContent {
 impl UnexpectedFileContent {
     /// Classifies a file. `text` is its ASCII content.
     pub(crate) fn of(file: &[u8], text: &str) -> Self {
+        // A DER sequence of 128 bytes or more, or a shorter one that starts with a version, as an elliptic-curve key does.
+        let is_der = matches!(file, [0x30, 0x81..=0x84, ..] | [0x30, _, 0x02, 0x01, ..]);
         match blocks(text).find_map(Self::of_block) {
             Some(block) => block,
-            None if matches!(file, [0x30, 0x81..=0x84, ..]) => Self::of_binary(file),
+            None if is_der => Self::of_binary(file),
             None if text.trim().is_empty() => Self::Empty,
             None => Self::Other,
         }

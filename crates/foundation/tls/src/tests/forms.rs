@@ -189,6 +189,11 @@ fn unusable_key_file_error_suggests_a_fix() {
             "openssl pkey -inform der -in ",
         ),
         (
+            [b"\x30\x77\x02\x01\x01\x04\x20".as_slice(), &[0xaa; 114]].concat(),
+            UnexpectedFileContent::Binary,
+            "openssl pkey -inform der -in ",
+        ),
+        (
             label.into(),
             UnexpectedFileContent::EncryptedKey,
             "openssl pkey -in ",
