@@ -369,3 +369,49 @@ fn a_republished_message_begins_no_subscription() {
     };
     assert_eq!([begins(1_500), begins(2_500)], [None, Some(false)]);
 }
+
+#[test]
+fn a_phone_is_woken_for_the_messages_before_its_subscription() {
+    use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, follow_request};
+    use rookery_stanza::payload::{mucsub, stanza_id::StanzaId};
+    let (mut room, jid) = (new_home(), BareJid::parse(ROOM).unwrap());
+    let phone = Jid::parse("juliet@users.example/x").unwrap();
+    join_room(&mut room, "juliet", 1_000);
+    let step = (room.home).handle(follow_request(&phone, &jid, true), None, 1_000);
+    room.steps.push(step);
+    let lost = format!(
+        "<message to='{ROOM}' type='error'><error type='cancel'><service-unavailable xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
+    );
+    handle_stanza(&mut room, phone.as_str(), &lost, 1_100);
+    let (namespace, event) = (
+        mucsub::NAMESPACE,
+        "<event node='urn:xmpp:mucsub:nodes:messages'/>",
+    );
+    let subscribe = format!("<subscribe xmlns='{namespace}' nick='juliet'>{event}</subscribe>");
+    let request = format!("<iq to='{ROOM}' type='set' id='1'>{subscribe}</iq>");
+    handle_stanza(&mut room, "juliet@users.example/y", &request, 2_000);
+    flush(&mut room, &[]);
+    // Whether each update is for the phone, and its number of messages.
+    let mut updates = |times: &[u64]| {
+        let published = times.iter().filter_map(|time| {
+            let mut message = stanza(
+                ROOM,
+                "<message type='groupchat'><body>hello</body></message>",
+            );
+            StanzaId::add(&mut message, row_at(*time), &jid);
+            match room.home.republish(&message)? {
+                RoomActionAfterWrite::Followers(FollowerOutput::Message(it)) => Some(it),
+                _ => None,
+            }
+        });
+        let published: Vec<_> = published.collect();
+        let updates = room.home.room.updates(&published, |_| true);
+        let updates = updates.iter().map(|it| RoomUpdate::parse(&it.0).unwrap());
+        Vec::from_iter(
+            updates.map(|(it, messages)| (it.kind == RoomUpdateKind::Wake, messages.len())),
+        )
+    };
+    assert_eq!(updates(&[1_500]), [(true, 1)]);
+    assert_eq!(updates(&[1_600, 1_700, 2_500]), [(true, 2), (false, 1)]);
+    assert_eq!(updates(&[2_600]), [(false, 1)]);
+}

@@ -3,7 +3,7 @@
 use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, HashMap};
 
-use rookery_archive::followers::SubscribedSpan;
+use rookery_archive::followers::{FollowerRecord, SubscribedSpan};
 use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
 use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::payload::mucsub::{EventNode, EventNodes};
@@ -63,7 +63,7 @@ impl Room {
         let joined = self.joined_subscribers(first.row.time());
         let texts = messages.iter().map(|it| searchable_text(&it.stanza));
         let text = LazyCell::new(|| texts.collect::<String>());
-        let alerts: Vec<_> = messages.iter().filter(|it| it.is_alert()).collect();
+        let alerts = Vec::from_iter(messages.iter().enumerate().filter(|it| it.1.is_alert()));
         // By the bounds of the messages, and the kind.
         let readers = self.access.followers.readers(first.row.order());
         let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -92,8 +92,8 @@ impl Room {
                 let group = groups.entry((start, end, kind)).or_default();
                 group.push((account.to_jid(), header));
             }
-            let nodes = EventNodes(record.nodes.unwrap_or_default());
-            if nodes.contains(EventNode::Messages) || alerts.iter().all(|it| it.notifies(account)) {
+            let end = phone_messages(record, messages);
+            if (alerts.iter().take_while(|it| it.0 < end)).all(|it| it.1.notifies(account)) {
                 continue;
             }
             let phones = record
@@ -105,7 +105,7 @@ impl Room {
                     nick: nick(),
                     ..RoomUpdate::new(RoomUpdateKind::Wake)
                 };
-                let group = groups.entry((0, messages.len(), header.kind)).or_default();
+                let group = groups.entry((0, end, header.kind)).or_default();
                 group.push((phone, header));
             }
         }
@@ -171,6 +171,12 @@ impl<'a> RemoteWrappers<'a> {
             times
         })
     }
+}
+
+/// How many of these messages a follower's phones are woken for. A subscription wakes them for the later ones.
+fn phone_messages(record: &FollowerRecord, messages: &[PublishedMessage]) -> usize {
+    let is_subscribed = EventNodes(record.nodes.unwrap_or_default()).contains(EventNode::Messages);
+    messages.partition_point(|it| !is_subscribed || it.row.order() <= record.since)
 }
 
 /// Builds one update for the recipients whose header is `common`. The others share more of them the larger they are.
