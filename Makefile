@@ -1,10 +1,10 @@
 # What one does with this repository. `make` alone lists it.
 
 TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions test-upgrade \
-	test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories
+	test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories test-dist
 
 .PHONY: help run cluster test test-changed test-all $(TIERS) test-cluster-postgres test-cluster-redis test-kubernetes-short \
-	simulate check lint audit bench bench-latency micro docs clean
+	simulate check lint audit bench bench-latency micro docs manual dist clean
 
 # `.ci/setup` puts the programs here that it does not install with apt.
 export PATH := $(PATH):$(CURDIR)/target/tools
@@ -51,6 +51,9 @@ test-directories: ## test accounts from Samba's Active Directory and from Keyclo
 
 test-deploy: ## test the chart, the alerts, the dashboards and the packages, as root
 	.ci/tier deploy
+
+test-dist: ## run `make dist`, install each of its files and send messages through them, as root; also `cargo install`
+	.ci/tier dist $(ARGS)
 
 test-simulation: ## run the simulation with 5000 seeds, its mutants, and each scenario with 50 seeds
 	.ci/tier simulation $(ARGS)
@@ -123,6 +126,13 @@ docs: ## write the generated documents, and the pages of the code
 	.ci/setup docs
 	for each in schema readme dashboards; do target/venv/bin/python helm/$$each.py || exit; done
 	cargo doc --workspace --no-deps
+
+manual: ## build the manual as a site with search, in target/manual
+	.ci/setup manual
+	deploy/manual/build target/manual
+
+dist: ## build all files of a release into target/dist: archive, Debian package, image, chart, alerts, manual
+	deploy/dist/build
 
 clean: ## remove everything that was built
 	cargo clean
