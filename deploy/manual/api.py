@@ -16,6 +16,8 @@ AREAS = {
     "add_user": "Accounts",
     "list_reports": "Abuse and load",
     "log_out": "Logins and devices",
+    "clear_history": "Messages",
+    "list_devices": "Logins and devices",
     "export_user": "Accounts",
     "list_reserved_names": "Names and invitations",
     "create_reset_link": "Logins and devices",
@@ -138,7 +140,7 @@ class Reference:
     def operation(self, operation: Operation) -> Iterator[str]:
         definition = operation.definition
         yield f"## {code(operation.name)}"
-        yield f"```http\n{operation.route}\n```"
+        yield f"```text\n{operation.route}\n```"
         if definition.get("deprecated"):
             yield "**Deprecated.**"
         yield escape(definition["description"])

@@ -18,6 +18,7 @@ OPENAPI = "docs/operations/administration.openapi.json"
 LITERAL = re.compile(r"^ *(`{3,}).*?^ *\1|\\.|(`+)(?:(?!\n\n).)+?(?<!`)\2(?!`)|<!--.*?-->", re.MULTILINE | re.DOTALL)
 LOCAL_LINK = re.compile(r"\[([^\[\]]*)\]\(([^):#]+)(#[^)]*)?\)")
 TAG = re.compile(r"</?[A-Za-z][A-Za-z0-9-]*(\s[^<>]*)?/?>")
+TABLE = re.compile(r"^ *\|.*\n *\|[-:| ]+\n( *\|.*\n)*", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -48,6 +49,17 @@ class Page:
             text, target, fragment = (self.text[slice(*match.span(group))] for group in (1, 2, 3))
             target = posixpath.normpath(posixpath.join(posixpath.dirname(self.path), target))
             yield Link(text, target, fragment, *match.span())
+
+    def lost_text(self) -> Iterator[str]:
+        """Reports the text that the renderer would drop without a warning."""
+        for tag in TAG.finditer(self.prose()):
+            yield f"{self.place(tag.start())}: {tag[0]} would vanish as HTML; put it in backticks"
+        for table in TABLE.finditer(self.text):
+            rows = list(re.finditer(r".+", table[0]))
+            cells = [len(re.findall(r"(?<!\\)\|(?! *$)", row[0])) for row in rows]
+            for row, count in zip(rows, cells, strict=True):
+                if count > cells[0]:
+                    yield f"{self.place(table.start() + row.start())}: the row has too many cells; write | as \\|"
 
     def place(self, position: int) -> str:
         line = self.text.count("\n", 0, position) + 1
@@ -97,8 +109,7 @@ class Book:
             if (path := file.relative_to(self.root).as_posix()) not in self.pages:
                 self.problems.append(f"{path} is not in the book: list it in {MAP}, or in the index of its folder")
         for page in self.pages.values():
-            for tag in TAG.finditer(page.prose()):
-                self.problems.append(f"{page.place(tag.start())}: {tag[0]} would vanish as HTML; put it in backticks")
+            self.problems += page.lost_text()
 
     def relink(self, page: Page) -> str:
         """Returns the page's text, with links that work without the repository."""
@@ -113,6 +124,7 @@ class Book:
         if target not in self.pages:
             if target.startswith("../") or not file.exists():
                 self.problems.append(f"{page.place(link.start)}: the link to {target} is broken")
+            # Rust sources, folders and pages outside the book become plain paths. Other files are copied.
             elif file.is_dir() or file.suffix in (".rs", ".md"):
                 return f"`{target}`" if link.text.strip("`") == target else f"{link.text} (`{target}`)"
             else:
