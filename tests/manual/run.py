@@ -14,7 +14,7 @@ from pykit.runner import Suite, main  # noqa: E402
 
 def require_puppeteer() -> None:
     if not (ROOT / "target/node/node_modules/puppeteer-core").is_dir():
-        raise Missing("puppeteer-core is not installed in target/node: run `make test-deploy`")
+        raise Missing("puppeteer-core is not installed in target/node: run `make test-manual`")
 
 
 SUITE = Suite(
