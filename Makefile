@@ -1,7 +1,7 @@
 # What one does with this repository. `make` alone lists it.
 
 TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions test-upgrade \
-	test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories test-dist
+	test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories test-manual test-dist
 
 .PHONY: help run cluster test test-changed test-all $(TIERS) test-cluster-postgres test-cluster-redis test-kubernetes-short \
 	simulate check lint audit bench bench-latency micro docs manual dist clean
@@ -51,6 +51,11 @@ test-directories: ## test accounts from Samba's Active Directory and from Keyclo
 
 test-deploy: ## test the chart, the alerts, the dashboards and the packages, as root
 	.ci/tier deploy
+
+test-manual: ## build the manual, and read it offline in Chromium
+	.ci/setup manual browser
+	@# It needs no server, so the runner must not build one.
+	ROOKERY=/bin/false python3 -B tests/manual/run.py $(ARGS)
 
 test-dist: ## run `make dist`, install each of its files and send messages through them, as root; also `cargo install`
 	.ci/tier dist $(ARGS)
