@@ -17,11 +17,12 @@ class CargoInstall(unittest.TestCase):
         profile = {"OPT_LEVEL": "0", "LTO": "off", "CODEGEN_UNITS": "16"}
         environment = os.environ | {f"CARGO_PROFILE_RELEASE_{key}": value for key, value in profile.items()}
         environment |= {"CARGO_INSTALL_ROOT": str(folder), "CARGO_TARGET_DIR": str(ROOT / "target/install")}
+        revision = run("git", "rev-parse", "--short=12", "HEAD").strip()
         run("sh", "-ec", documented("cargo install", "README.md"), env=environment)
 
         binary = folder / "bin/rookery"
         self.assertEqual(list(binary.parent.iterdir()), [binary])
-        self.assertIn(run("git", "rev-parse", "--short=12", "HEAD").strip(), run(binary, "version"))
+        self.assertIn(revision, run(binary, "version"))
         with Rookery(config=CONFIG, binary=binary) as server:
             server.add_accounts(ACCOUNTS)
             send_message(server.development_ca, server.ports["c2s_tls"], server.ports["c2s_tls"])
