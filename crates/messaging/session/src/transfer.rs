@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
-use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle};
 use bytes::Bytes;
 use rookery_delivery::{NodeId, SessionCloseReason, SessionMoveError, SessionMoveReason};
 use rookery_storage::record::VersionedRecord;
@@ -30,6 +30,8 @@ pub(crate) struct OutgoingSessionMove {
     /// node, unless the reason is this node's shutdown.
     end: Option<DetachedSessionEndReason>,
     answers: Vec<oneshot::Sender<Result<(), SessionMoveError>>>,
+    /// The wait for `SessionTransfer::ready`. A node that stops counts the session as ready to be saved while it lasts.
+    wait: Option<SpawnHandle>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +131,7 @@ impl SessionActor {
             stage: SessionMoveStage::Settling,
             end: None,
             answers: vec![answer],
+            wait: None,
         };
         match (refusal, &mut self.managed) {
             (None, Some(managed)) => {
@@ -183,12 +186,11 @@ impl SessionActor {
         leaving.stage = SessionMoveStage::Waiting;
         let to = leaving.to;
         let ready = session_transfer.ready(&key.jid.bare(), to);
-        ctx.spawn(
-            wrap_future(ready).map(move |ready, act: &mut Self, ctx| match ready {
-                Ok(()) => act.begin_suspend(ctx),
-                Err(_) => act.end_unsaved(to, ctx),
-            }),
-        );
+        let ready = wrap_future(ready).map(move |ready, act: &mut Self, ctx| match ready {
+            Ok(()) => act.begin_suspend(ctx),
+            Err(_) => act.end_unsaved(to, ctx),
+        });
+        leaving.wait = Some(ctx.spawn(ready));
     }
 
     /// Asks the account's actor to pause deliveries to this session, so that the session can be
@@ -338,6 +340,9 @@ impl SessionActor {
         let Some(mut leaving) = leaving else {
             return;
         };
+        if let Some(wait) = leaving.wait {
+            ctx.cancel_future(wait);
+        }
         let end = leaving.end.take();
         leaving.answer(Err(SessionMoveError::NotMoved));
         let late = mem::take(&mut self.undelivered);

@@ -269,6 +269,27 @@ fn a_saved_session_has_lost_its_resource() {
     });
 }
 
+/// Regression: the replaced session still counted as ready to be saved, so the node exited under the new one.
+#[test]
+fn a_login_replaces_a_session_that_waits_to_be_saved() {
+    let setup = SimulationSetup {
+        has_contacts: true,
+        ..CHAT
+    };
+    for delay in [1, 3, 10, 30] {
+        run_scenario(setup, async |sim| {
+            let nurse = sim.log_in("nurse/one", 0).await;
+            let romeo = sim.log_in("romeo/one", 0).await;
+            sim.cut(romeo);
+            sim.log_in_without_joining(romeo, 0);
+            sim.restart_all_after(delay);
+            sim.until_nodes_serve().await;
+            sim.cut(romeo);
+            sim.resume_on(nurse, 0);
+        });
+    }
+}
+
 /// Regression: a node that waited for the store outlived the others, and announced their saved sessions as gone.
 #[test]
 fn one_node_saves_its_sessions_long_after_the_others() {
