@@ -63,6 +63,27 @@ fn a_node_stops_while_the_push_service_is_away() {
 }
 
 #[test]
+fn a_node_stops_before_an_account_has_loaded_and_taken_its_handover() {
+    for setup in [ONE_NODE, CLUSTER] {
+        run_scenario(setup, async |sim| {
+            let phone = subscriber(sim).await;
+            sim.stay_offline(phone);
+            sim.log_out(phone);
+            sim.settle(Duration::from_secs(1)).await;
+            sim.take_push_service_away(Duration::from_secs(120));
+            sim.owner_posts(0);
+            sim.run_for(3000).await;
+            sim.set_store_failing(true);
+            for _ in 0..8 {
+                sim.restart_all();
+                sim.until_nodes_serve().await;
+            }
+            sim.end_round().await;
+        });
+    }
+}
+
+#[test]
 fn a_node_stops_while_notifications_arise() {
     run_scenario(ONE_NODE, async |sim| {
         let phone = subscriber(sim).await;

@@ -3,6 +3,8 @@
 //! The account repeats it at its deadlines. A home that closes passes it on to the next one in a *handover*, which is an
 //! IQ result, so that it cannot bounce and release 0.2.0 ignores it.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use data_encoding::BASE64;
 use prost::Message;
@@ -25,6 +27,9 @@ struct HandoverRecord {
     push: Option<PushHandoverRecord>,
     #[prost(message, repeated, tag = "2")]
     writes: Vec<WriteRecord>,
+    /// The positions in rooms that could not be stored, because the subscriptions could not be read.
+    #[prost(btree_map = "fixed64, uint64", tag = "3")]
+    room_confirmations: BTreeMap<u64, u64>,
 }
 
 impl AccountInput {
@@ -40,6 +45,19 @@ impl AccountInput {
     pub fn is_handover(&self) -> bool {
         matches!(self, Self::Received(_, ingress) if is_handover(*ingress))
     }
+
+    /// The work that [`Self::handover`] has put into this input.
+    pub(super) fn handover_work(&self) -> Option<Bytes> {
+        match self {
+            Self::Received(stanza, _) if self.is_handover() => work_in(stanza),
+            _ => None,
+        }
+    }
+}
+
+fn work_in(handover: &Stanza) -> Option<Bytes> {
+    let text = handover.child_text("handover", NAMESPACE).ok()??;
+    BASE64.decode(text.as_bytes()).ok().map(Bytes::from)
 }
 
 pub(super) fn is_handover(ingress: Option<StanzaDedupId>) -> bool {
@@ -82,13 +100,19 @@ impl Account {
 
     /// Serialises the unfinished work of a home that closes, if it has any.
     pub fn handover(&self) -> Option<Bytes> {
-        let writes = self.records.handover();
-        if writes.is_empty() && !self.push.has_waiting() && self.push.deadline().is_none() {
+        let (writes, room_confirmations) = (self.records.handover(), self.rooms.handover());
+        let has_push = self.push.has_waiting() || self.push.deadline().is_some();
+        if writes.is_empty() && room_confirmations.is_empty() && !has_push {
             return None;
         }
         // One of the writes may hold the positions, and the next home has already read the store.
         let push = self.push.handover();
-        Some(HandoverRecord { push, writes }.encode_to_vec().into())
+        let record = HandoverRecord {
+            push,
+            writes,
+            room_confirmations,
+        };
+        Some(record.encode_to_vec().into())
     }
 
     pub(super) fn take_over(
@@ -98,14 +122,13 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         step.next_effects().ignore(handover);
-        let text = handover.child_text("handover", NAMESPACE).ok().flatten();
-        let bytes = text.and_then(|it| BASE64.decode(it.as_bytes()).ok());
-        let Some(record) = bytes.and_then(|it| HandoverRecord::decode(&*it).ok()) else {
+        let Some(record) = work_in(handover).and_then(|it| HandoverRecord::decode(it).ok()) else {
             return tracing::error!(account = %self.jid, "cannot decode the unfinished work of the account's previous home");
         };
         if let Some(push) = record.push {
             self.push.take_over(push, cx.now);
         }
+        self.rooms.take_over(record.room_confirmations, step);
         self.records.take_over(record.writes, cx.now);
         if self.records.deadline().is_some() {
             self.repeat_writes(step);

@@ -142,6 +142,11 @@ impl InputQueue {
         inputs.find(|(_, input)| is_such(input))
     }
 
+    /// The work of the handovers that the account has yet to take, for example because it could not be loaded.
+    pub fn handovers(&self) -> impl Iterator<Item = bytes::Bytes> {
+        self.list.iter().filter_map(|(it, _)| it.handover_work())
+    }
+
     /// Takes the input at this index.
     pub fn remove(&mut self, at: usize) -> Option<QueuedInput> {
         let waiting = self.list.remove(at)?;

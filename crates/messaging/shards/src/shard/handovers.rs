@@ -37,10 +37,16 @@ impl Handler<ListHandovers> for AccountWorkerActor {
     type Result = Vec<(BareJid, Bytes)>;
 
     fn handle(&mut self, _: ListHandovers, _: &mut Self::Context) -> Self::Result {
-        let accounts = self.local.slots.watched().map(|it| &it.home.account);
-        accounts
-            .filter_map(|it| Some((it.jid().clone(), it.handover()?)))
-            .collect()
+        let mut handovers = Vec::new();
+        for home in self.local.slots.watched().map(|it| &it.home) {
+            let works = home
+                .account
+                .handover()
+                .into_iter()
+                .chain(home.queue.handovers());
+            handovers.extend(works.map(|it| (home.account.jid().clone(), it)));
+        }
+        handovers
     }
 }
 

@@ -5,7 +5,7 @@ mod positions;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_archive::followers::{occupant_position, parse_occupant_position, room_key};
 use rookery_delivery::SessionId;
@@ -170,6 +170,25 @@ impl RoomSubscriptions {
             self.0
                 .get_or_insert_default()
                 .add_as_occupant(session, room, order);
+        }
+    }
+
+    /// The confirmations that a closing home cannot store. Their session may have ended, and then does not carry them.
+    pub(super) fn handover(&self) -> BTreeMap<u64, u64> {
+        let rooms = self.0.iter().filter(|it| it.awaits_list());
+        rooms
+            .flat_map(|it| it.unstored_confirmations(false))
+            .collect()
+    }
+
+    pub(super) fn take_over(
+        &mut self,
+        confirmations: BTreeMap<u64, u64>,
+        step: &mut AccountInputOutcome,
+    ) {
+        for (room, order) in confirmations {
+            self.0.get_or_insert_default().raise_confirmed(room, order);
+            self.start_timer(step);
         }
     }
 

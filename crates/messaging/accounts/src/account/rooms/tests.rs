@@ -82,3 +82,13 @@ fn a_session_takes_its_position_to_the_next_home() {
     let has_passed = |order| next.has_passed(PHONE, room_key(&room()), order);
     assert!(has_passed(11) && !has_passed(12));
 }
+
+#[test]
+fn a_confirmation_that_cannot_be_stored_goes_into_the_handover() {
+    let (mut rooms, mut next) = (RoomSubscriptions::default(), RoomSubscriptions::default());
+    confirm(&mut rooms, wrapper(12));
+    // The session has ended, and the subscriptions were never read.
+    assert!(rooms.take_writes(&AccountSessions::default()).is_empty());
+    next.take_over(rooms.handover(), &mut AccountInputOutcome::default());
+    assert_eq!(confirm(&mut next, wrapper(11)), 12);
+}
