@@ -30,6 +30,7 @@ class Systemd(unittest.TestCase):
             machine.run("systemctl reload rookery")
             self.assertEqual(machine.run("stat -c '%U:%G %a' /etc/rookery/rookery.toml"), "root:rookery 640")
             self.assertIn("check-config", machine.run(f"{path}; man rookery"))
+            self.assertIn("password", machine.run(f"{path}; man rookery-user-add"))
             machine.run(f"bash -ec '. {prefix}/share/bash-completion/completions/rookery; complete -p rookery'")
             machine.run(f"cd {prefix}/share; test -s zsh/*/_rookery; test -s fish/vendor_completions.d/rookery.fish")
             machine.run(f"cd {prefix}/share/doc/rookery; test -s {LICENCES.name}; test -s examples/rookery.toml")

@@ -1,6 +1,7 @@
 //! Generated documentation: metrics, supported standards and commands.
 
 use std::fmt::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap_complete::Shell;
@@ -116,12 +117,17 @@ pub(crate) fn completions(shell: Shell, mut command: clap::Command) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// The manual page.
-pub(crate) fn man(command: clap::Command) -> Result<String, CliError> {
+/// Prints the manual page, or writes those of all commands into a directory.
+pub(crate) fn man(command: clap::Command, directory: Option<PathBuf>) -> Result<(), CliError> {
+    if let Some(directory) = directory {
+        let failed =
+            |it| CliError::Failed(format!("cannot write to {}: {it}", directory.display()));
+        return clap_mangen::generate_to(command, &directory).map_err(failed);
+    }
     let mut text = Vec::new();
     let written = clap_mangen::Man::new(command).render(&mut text);
     written.map_err(NodeError::Output)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    crate::output::print_document(&String::from_utf8_lossy(&text))
 }
 
 /// The table of supported standards.

@@ -140,7 +140,11 @@ enum CliCommand {
         shell: Shell,
     },
     /// Print the manual page
-    Man,
+    Man {
+        /// Write it into this directory instead, together with a page for each command
+        #[arg(long)]
+        directory: Option<PathBuf>,
+    },
     /// Print the version and build information
     Version,
 }
@@ -289,7 +293,7 @@ fn execute(cli: Cli) -> Result<(), CliError> {
         CliCommand::Completions { shell } => {
             output::print_document(&documents::completions(shell, command()))
         }
-        CliCommand::Man => output::print_document(&documents::man(command())?),
+        CliCommand::Man { directory } => documents::man(command(), directory),
         CliCommand::Version => output::print(&format!("{}\n", build::version_line())),
     }
 }
