@@ -121,6 +121,11 @@ class Debian(unittest.TestCase):
         self.assertEqual([it[5] for it in files if it[0] == "-rw-r-----"], ["./etc/rookery/rookery.toml"])
         self.assertEqual([it[5] for it in files if it[0] == "-rwxr-xr-x"], ["./usr/bin/rookery"])
 
+    def test_each_command_has_a_man_page(self):
+        contents = run("dpkg-deb", "--contents", self.packages[0])
+        for page in ["rookery", "rookery-serve", "rookery-user-add"]:
+            self.assertIn(f"./usr/share/man/man1/{page}.1.gz", contents)
+
     def test_settings_outlive_upgrades_and_its_removal(self):
         self.run_in_copy(LIFE)
 

@@ -61,7 +61,10 @@ class OldestGlibc(unittest.TestCase):
         with Cluster([Rookery(config=CONFIG, binary=binary) for _ in range(3)], store) as cluster:
             first, second, third = cluster.nodes
             first.add_accounts(ACCOUNTS)
-            send_message(first.development_ca, second.ports["c2s_tls"], third.ports["c2s_tls"])
+            # Each node has made its own CA.
+            authorities = folder / "ca.pem"
+            authorities.write_text(second.development_ca.read_text() + third.development_ca.read_text())
+            send_message(authorities, second.ports["c2s_tls"], third.ports["c2s_tls"])
             libraries = Path(f"/proc/{first.child.pid}/maps").read_text()
             self.assertIn(f"/libc-{GLIBC}.so", libraries)
             self.assertIn(f"/libnss_files-{GLIBC}.so", libraries)
