@@ -376,6 +376,17 @@ fn a_phone_is_woken_for_the_messages_before_its_subscription() {
     use rookery_stanza::payload::{mucsub, stanza_id::StanzaId};
     let (mut room, jid) = (new_home(), BareJid::parse(ROOM).unwrap());
     let phone = Jid::parse("juliet@users.example/x").unwrap();
+    let subscribe = |room: &mut TestLoadedRoom, node: &str, now| {
+        let (namespace, event) = (
+            mucsub::NAMESPACE,
+            format!("<event node='urn:xmpp:mucsub:nodes:{node}'/>"),
+        );
+        let subscribe = format!("<subscribe xmlns='{namespace}' nick='juliet'>{event}</subscribe>");
+        let request = format!("<iq to='{ROOM}' type='set' id='1'>{subscribe}</iq>");
+        handle_stanza(room, "juliet@users.example/y", &request, now);
+    };
+    // A room that a subscription creates allows them.
+    subscribe(&mut room, "config", 500);
     join_room(&mut room, "juliet", 1_000);
     let step = (room.home).handle(follow_request(&phone, &jid, true), None, 1_000);
     room.steps.push(step);
@@ -383,13 +394,7 @@ fn a_phone_is_woken_for_the_messages_before_its_subscription() {
         "<message to='{ROOM}' type='error'><error type='cancel'><service-unavailable xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
     );
     handle_stanza(&mut room, phone.as_str(), &lost, 1_100);
-    let (namespace, event) = (
-        mucsub::NAMESPACE,
-        "<event node='urn:xmpp:mucsub:nodes:messages'/>",
-    );
-    let subscribe = format!("<subscribe xmlns='{namespace}' nick='juliet'>{event}</subscribe>");
-    let request = format!("<iq to='{ROOM}' type='set' id='1'>{subscribe}</iq>");
-    handle_stanza(&mut room, "juliet@users.example/y", &request, 2_000);
+    subscribe(&mut room, "messages", 2_000);
     flush(&mut room, &[]);
     // Whether each update is for the phone, and its number of messages.
     let mut updates = |times: &[u64]| {

@@ -255,7 +255,7 @@ impl Run {
                 if user.kept.contains(&number) || (is_typing && user.subscription.is_some()) {
                     self.expected.insert((Route::Wrapper, index, number));
                 }
-                if user.has_phone && model.is_away(index) && !is_typing {
+                if model.wakes_phone(index, number) && !is_typing {
                     self.expected.insert((Route::Push, index, number));
                 }
             }

@@ -65,6 +65,8 @@ pub(super) struct User {
     pub(super) has_phone: bool,
     /// Whether the operator has made the subscription, if there is one.
     pub(super) subscription: Option<bool>,
+    /// The number of the first message of that subscription.
+    since: usize,
     /// The messages that came while the user was subscribed.
     pub(super) kept: BTreeSet<usize>,
 }
@@ -122,6 +124,12 @@ impl Model {
     /// Whether a user is outside the room, and gets no wrappers.
     pub(super) fn is_away(&self, user: usize) -> bool {
         !self.users[user].is_joined && self.users[user].subscription.is_none()
+    }
+
+    /// Whether a user's phone is woken for a message. A subscription takes that over from its beginning.
+    pub(super) fn wakes_phone(&self, user: usize, message: usize) -> bool {
+        let user = &self.users[user];
+        user.has_phone && !user.is_joined && (user.subscription.is_none() || message < user.since)
     }
 
     pub(super) fn apply(&mut self, action: Action) {
@@ -184,6 +192,9 @@ impl Model {
             Actor::Operator => self.affiliation(user) != Affiliation::Outcast,
         };
         if may && self.has(Setting::Subscriptions) {
+            if self.users[user].subscription.is_none() {
+                self.users[user].since = self.messages.len();
+            }
             *self.users[user].subscription.get_or_insert(false) |= by == Actor::Operator;
             self.admit(user);
         }
