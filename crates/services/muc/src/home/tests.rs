@@ -412,9 +412,9 @@ fn a_phone_is_woken_for_the_messages_before_its_subscription() {
         let published: Vec<_> = published.collect();
         let updates = room.home.room.updates(&published, |_| true);
         let updates = updates.iter().map(|it| RoomUpdate::parse(&it.0).unwrap());
-        Vec::from_iter(
-            updates.map(|(it, messages)| (it.kind == RoomUpdateKind::Wake, messages.len())),
-        )
+        let updates =
+            updates.map(|(it, messages)| (it.kind == RoomUpdateKind::Wake, messages.len()));
+        updates.collect::<Vec<_>>()
     };
     assert_eq!(updates(&[1_500]), [(true, 1)]);
     assert_eq!(updates(&[1_600, 1_700, 2_500]), [(true, 2), (false, 1)]);

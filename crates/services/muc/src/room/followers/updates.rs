@@ -63,7 +63,8 @@ impl Room {
         let joined = self.joined_subscribers(first.row.time());
         let texts = messages.iter().map(|it| searchable_text(&it.stanza));
         let text = LazyCell::new(|| texts.collect::<String>());
-        let alerts = Vec::from_iter(messages.iter().enumerate().filter(|it| it.1.is_alert()));
+        let alerts = messages.iter().enumerate().filter(|it| it.1.is_alert());
+        let alerts: Vec<_> = alerts.collect();
         // By the bounds of the messages, and the kind.
         let readers = self.access.followers.readers(first.row.order());
         let mut groups = BTreeMap::<_, Vec<_>>::new();
