@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rookery_delivery::NodeId;
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
@@ -67,10 +66,8 @@ pub(crate) struct FaultRecord {
     pub(super) crashes: BTreeMap<usize, Option<Instant>>,
     /// The account, room or service of each failed operation, and when the operation had returned at the latest.
     failures: Vec<(BareJid, Instant)>,
-    /// When each node last had an account's actor, was sent one of its sessions, or crashed with one.
+    /// When each node last had an account's actor, or crashed with one of its sessions.
     pub(super) hosted: BTreeMap<(BareJid, usize), Instant>,
-    /// The node of each run.
-    pub(crate) nodes: BTreeMap<NodeId, usize>,
     outage_end: Option<Instant>,
     used: RefCell<Vec<Hazard>>,
 }

@@ -43,7 +43,7 @@ impl Checker {
         }
     }
 
-    /// Records that a node acts for `key`. A partitioned node still does after another node has opened the log.
+    /// Records that a node has the actor of `key`. A partitioned node keeps it after another node has opened the log.
     pub(crate) fn acts(&mut self, node: usize, key: &BareJid) {
         (self.faults.hosted).insert((key.clone(), node), Instant::now());
     }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use rookery_delivery::NodeId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::MessageStoragePurpose;
 use tokio::time::Instant;
@@ -225,14 +224,10 @@ impl Checker {
         })
     }
 
-    /// Records that a session is in transit to another node, whose crash would now lose it. The move may still be abandoned.
-    pub(crate) fn starts_transfer(&mut self, stream: StreamId, to: NodeId) {
+    /// Records that a session is in transit to another node. The move may still be abandoned.
+    pub(crate) fn starts_transfer(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream) {
             session.is_in_transit = true;
-            let account = session.jid.bare();
-            if let Some(&node) = self.faults.nodes.get(&to) {
-                self.acts(node, &account);
-            }
         }
     }
 

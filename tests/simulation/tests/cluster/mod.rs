@@ -75,11 +75,6 @@ impl Cluster {
         let id = self.members[node];
         let member = Member::register(&self.context, &self.consensus, process, (node, id));
         let (run, table) = (member.run, Arc::clone(&member.table));
-        self.context
-            .checker()
-            .faults
-            .nodes
-            .insert(rookery_delivery::NodeId(run.0.into()), node);
         let peers = self.network.of(&self.context, process, node, run);
         let settings = if self.context.setup.has_short_queues {
             PeerQueueLimits {

@@ -297,7 +297,7 @@ impl SessionTransfer for InstrumentedTransfer {
     ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         self.context
             .checker()
-            .starts_transfer(StreamId(session.id.0), to);
+            .starts_transfer(StreamId(session.id.0));
         self.session_transfer.transfer(session, to, written)
     }
 }
