@@ -119,11 +119,9 @@ class Comparison:
                 self.matches.update(it.name for it in entries)
                 self.compared += len(step.actions)
                 have_peers_split |= sides[1].refusals() != sides[-1].refusals()
-                has_diverged = any(it.diverges for it in entries)
-                # The other actions of the same write may already have met different states.
-                if lines and not (has_diverged and len(step.actions) > 1):
+                if lines:
                     return Finding(steps[: index + 1], lines, have_peers_split)
-                if has_diverged:
+                if any(it.diverges for it in entries):
                     return None
             return None
         except OSError as error:
