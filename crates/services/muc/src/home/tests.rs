@@ -371,7 +371,7 @@ fn a_republished_message_begins_no_subscription() {
 }
 
 #[test]
-fn a_phone_is_woken_for_the_messages_before_its_subscription() {
+fn a_late_update_wakes_a_phone_from_its_departure_until_its_subscription() {
     use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind, follow_request};
     use rookery_stanza::payload::{mucsub, stanza_id::StanzaId};
     let (mut room, jid) = (new_home(), BareJid::parse(ROOM).unwrap());
@@ -405,7 +405,10 @@ fn a_phone_is_woken_for_the_messages_before_its_subscription() {
             );
             StanzaId::add(&mut message, row_at(*time), &jid);
             match room.home.republish(&message)? {
-                RoomActionAfterWrite::Followers(FollowerOutput::Message(it)) => Some(it),
+                RoomActionAfterWrite::Followers(FollowerOutput::Message(mut it)) => {
+                    it.is_repeated = false;
+                    Some(it)
+                }
                 _ => None,
             }
         });
@@ -416,6 +419,8 @@ fn a_phone_is_woken_for_the_messages_before_its_subscription() {
             updates.map(|(it, messages)| (it.kind == RoomUpdateKind::Wake, messages.len()));
         updates.collect::<Vec<_>>()
     };
+    assert_eq!(updates(&[1_050]), []);
+    assert_eq!(updates(&[1_060, 1_100]), [(true, 1)]);
     assert_eq!(updates(&[1_500]), [(true, 1)]);
     assert_eq!(updates(&[1_600, 1_700, 2_500]), [(true, 2), (false, 1)]);
     assert_eq!(updates(&[2_600]), [(false, 1)]);

@@ -2,8 +2,9 @@
 
 use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
-use rookery_archive::followers::{FollowerRecord, SubscribedSpan};
+use rookery_archive::followers::{FollowerRecord, PhoneRecord, SubscribedSpan};
 use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
 use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::payload::mucsub::{EventNode, EventNodes};
@@ -93,27 +94,42 @@ impl Room {
                 let group = groups.entry((start, end, kind)).or_default();
                 group.push((account.to_jid(), header));
             }
-            let end = phone_messages(record, messages);
-            if (alerts.iter().take_while(|it| it.0 < end)).all(|it| it.1.notifies(account)) {
-                continue;
-            }
-            let phones = record
-                .phones
-                .iter()
-                .filter(|it| !is_expired(it, &config, self.time));
-            for phone in phones.filter_map(|it| self.absent_phone(account, it)) {
-                let header = RoomUpdate {
-                    nick: nick(),
-                    ..RoomUpdate::new(RoomUpdateKind::Wake)
-                };
-                let group = groups.entry((0, end, header.kind)).or_default();
-                group.push((phone, header));
+            for phone in (record.phones.iter()).filter(|it| !is_expired(it, &config, self.time)) {
+                let missed = self.missed_by(phone, record, messages);
+                let mut alerts = alerts.iter().filter(|it| missed.contains(&it.0));
+                if alerts.any(|it| !it.1.notifies(account))
+                    && let Some(phone) = self.absent_phone(account, phone)
+                {
+                    let header = RoomUpdate {
+                        nick: nick(),
+                        ..RoomUpdate::new(RoomUpdateKind::Wake)
+                    };
+                    let group = groups.entry((missed.start, missed.end, header.kind));
+                    group.or_default().push((phone, header));
+                }
             }
         }
         let build = |((start, end, kind), to)| {
             self.updates_of_kind(kind, messages.get(start..end).unwrap_or_default(), to)
         };
         groups.into_iter().flat_map(build).collect()
+    }
+
+    /// Which of these messages wake a phone that is not in the room. Updates can be late: the phone may have got the first
+    /// messages as an occupant, and a new subscription may cover the last.
+    fn missed_by(
+        &self,
+        phone: &PhoneRecord,
+        record: &FollowerRecord,
+        messages: &[PublishedMessage],
+    ) -> Range<usize> {
+        // A time in the future is from another node's clock.
+        let left = Some(phone.last_seen).filter(|it| *it <= self.time);
+        let had = |it: &&PublishedMessage| !it.is_repeated && Some(it.row.time()) < left;
+        let is_subscribed =
+            EventNodes(record.nodes.unwrap_or_default()).contains(EventNode::Messages);
+        let end = messages.partition_point(|it| !is_subscribed || it.row.order() <= record.since);
+        messages.iter().take(end).take_while(had).count()..end
     }
 
     fn updates_of_kind(
@@ -172,12 +188,6 @@ impl<'a> RemoteWrappers<'a> {
             times
         })
     }
-}
-
-/// How many of these messages a follower's phones are woken for. A subscription wakes them for the later ones.
-fn phone_messages(record: &FollowerRecord, messages: &[PublishedMessage]) -> usize {
-    let is_subscribed = EventNodes(record.nodes.unwrap_or_default()).contains(EventNode::Messages);
-    messages.partition_point(|it| !is_subscribed || it.row.order() <= record.since)
 }
 
 /// Builds one update for the recipients whose header is `common`. The others share more of them the larger they are.
