@@ -425,3 +425,34 @@ fn a_late_update_wakes_a_phone_from_its_departure_until_its_subscription() {
     assert_eq!(updates(&[1_600, 1_700, 2_500]), [(true, 2), (false, 1)]);
     assert_eq!(updates(&[2_600]), [(false, 1)]);
 }
+
+#[test]
+fn a_phone_whose_account_is_overloaded_is_woken_for_the_messages_in_flight() {
+    use rookery_stanza::payload::room_update::follow_request;
+    let (mut room, jid) = (new_home(), BareJid::parse(ROOM).unwrap());
+    let phone = Jid::parse("juliet@users.example/x").unwrap();
+    join_room(&mut room, "romeo", 1_000);
+    join_room(&mut room, "juliet", 1_000);
+    let step = (room.home).handle(follow_request(&phone, &jid, true), None, 1_000);
+    room.steps.push(step);
+    flush(&mut room, &[]);
+    let condition = "<resource-constraint xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/>";
+    let busy = format!(
+        "<message to='{ROOM}' type='error'><error type='wait'>{condition}</error></message>"
+    );
+    handle_stanza(&mut room, phone.as_str(), &busy, 2_100);
+    let mut message = stanza(
+        ROOM,
+        "<message type='groupchat'><body>hello</body></message>",
+    );
+    rookery_stanza::payload::stanza_id::StanzaId::add(&mut message, row_at(2_000), &jid);
+    let Some(RoomActionAfterWrite::Followers(FollowerOutput::Message(mut published))) =
+        room.home.republish(&message)
+    else {
+        panic!("the room has a follower");
+    };
+    published.is_repeated = false;
+    let updates = room.home.room.updates(&[published], |_| true);
+    let recipients: Vec<_> = updates.into_iter().flat_map(|it| it.1).collect();
+    assert_eq!(recipients, [phone]);
+}

@@ -32,6 +32,7 @@ impl Room {
                 cause: PresenceCause::JoinOrLeave,
                 ..MucPresenceAnnotations::default()
             },
+            self.time,
             step,
         );
     }
@@ -103,12 +104,22 @@ impl Room {
 
     /// Removes a client that has disappeared without sending unavailable presence.
     pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomInputOutcome) {
+        self.remove_after_error(client, self.time, step);
+    }
+
+    /// Removes a client with status 333. It has got the messages until `last_seen`.
+    pub(super) fn remove_after_error(
+        &mut self,
+        client: &Jid,
+        last_seen: u64,
+        step: &mut RoomInputOutcome,
+    ) {
         let note = MucPresenceAnnotations {
             codes: vec![status::REMOVED_BY_ERROR],
             cause: PresenceCause::JoinOrLeave,
             ..MucPresenceAnnotations::default()
         };
-        self.remove_client(client, presence::unavailable(), &note, step);
+        self.remove_client(client, presence::unavailable(), &note, last_seen, step);
     }
 
     fn remove_client(
@@ -116,13 +127,14 @@ impl Room {
         from: &Jid,
         goodbye: Stanza,
         note: &MucPresenceAnnotations,
+        last_seen: u64,
         step: &mut RoomInputOutcome,
     ) {
         let Some((left, client)) = self.occupants.remove(from) else {
             return; // §17.2, rule 5
         };
         step.remove(OccupantRecord::KIND, from.as_str());
-        self.record_departure(from, left.nick(), step);
+        self.record_departure(from, left.nick(), last_seen, step);
         self.allow_return(from, client.joined_at);
         let last = OccupantClient {
             presence: goodbye.clone(),

@@ -15,6 +15,9 @@ use super::{IncomingRoomStanza, Room};
 /// Maximum number of revoked joins that a room stores. At the limit, the oldest is dropped.
 const MAX_REVOKED_JOINS: usize = 100;
 
+/// The account may also refuse the messages of this last period that are still being written. Their update must wake a phone.
+const IN_FLIGHT_MS: u64 = 120_000;
+
 impl Room {
     /// Removes the client, and revokes its join if that may still be resent.
     pub(super) fn remove_overloaded_client(
@@ -24,7 +27,7 @@ impl Room {
         step: &mut RoomInputOutcome,
     ) {
         let client = self.client(jid).cloned();
-        self.remove_lost_client(jid, step);
+        self.remove_after_error(jid, self.time.saturating_sub(IN_FLIGHT_MS), step);
         if let Some(client) = client {
             self.revoke_join(&client, now, step);
         }

@@ -79,11 +79,12 @@ impl Room {
         }
     }
 
-    /// Stores the time and the nickname of a client that has gone, if it is a phone.
+    /// Stores the nickname of a client that has gone, if it is a phone, and the time until which it got the messages.
     pub(in crate::room) fn record_departure(
         &mut self,
         client: &Jid,
         nick: &str,
+        last_seen: u64,
         step: &mut RoomInputOutcome,
     ) {
         let mut record = self.access.followers.record(&client.bare());
@@ -92,7 +93,7 @@ impl Room {
             .iter_mut()
             .find(|it| client.resource() == Some(&it.resource))
         {
-            phone.last_seen = self.time;
+            phone.last_seen = last_seen;
             if record.nodes.is_none() {
                 nick.clone_into(&mut record.nick);
             }

@@ -63,6 +63,8 @@ pub(super) struct User {
     is_registered: bool,
     pub(super) is_joined: bool,
     pub(super) has_phone: bool,
+    /// The number of the first message after the user was last in the room.
+    away_since: usize,
     /// Whether the operator has made the subscription, if there is one.
     pub(super) subscription: Option<bool>,
     /// The number of the first message of that subscription.
@@ -129,7 +131,10 @@ impl Model {
     /// Whether a user's phone is woken for a message. A subscription takes that over from its beginning.
     pub(super) fn wakes_phone(&self, user: usize, message: usize) -> bool {
         let user = &self.users[user];
-        user.has_phone && !user.is_joined && (user.subscription.is_none() || message < user.since)
+        user.has_phone
+            && message >= user.away_since
+            && !user.is_joined
+            && (user.subscription.is_none() || message < user.since)
     }
 
     pub(super) fn apply(&mut self, action: Action) {
@@ -139,6 +144,9 @@ impl Model {
                 (self.users[it].is_joined, self.users[it].has_phone) = (false, false);
             }
             Action::Sleep(it) => {
+                if self.users[it].is_joined {
+                    self.users[it].away_since = self.messages.len();
+                }
                 self.users[it].has_phone |= std::mem::take(&mut self.users[it].is_joined);
             }
             Action::Subscribe(it, by) => self.subscribe(it, by),
