@@ -15,7 +15,8 @@ use super::{IncomingRoomStanza, Room};
 /// Maximum number of revoked joins that a room stores. At the limit, the oldest is dropped.
 const MAX_REVOKED_JOINS: usize = 100;
 
-/// The account may also refuse the messages of this last period that are still being written. Their update must wake a phone.
+/// How far an overloaded phone's departure is backdated. Its account may refuse the messages that the room is still storing,
+/// so they must wake the phone.
 const IN_FLIGHT_MS: u64 = 120_000;
 
 impl Room {
