@@ -75,6 +75,7 @@ impl AccountStoreJob {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         job.append.reserve_exact(steps.len());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
+            account.note_operation(&write.change);
             job.add(&mut write.change, &mut account.writer);
         }
         if !job.append.is_empty() {

@@ -46,14 +46,25 @@ pub(super) struct WriteRecord {
 }
 
 impl BackgroundWrites {
+    /// Records writes that wait for the store. They replace the failed ones of the same records, which would undo them.
+    pub(super) fn requested(&mut self, update: &AccountRecordUpdate) {
+        let state = self.0.get_or_insert_default();
+        for write in &update.writes {
+            let record = key(write);
+            if let Some(failed) = state.failed.iter_mut().find(|it| key(&it.0) == record) {
+                *failed = (write.clone(), update.limit);
+            }
+            if state.written.len() < MAX_RECORDS && !state.written.contains(&record) {
+                state.written.push(record);
+            }
+        }
+    }
+
     /// Records that the store has answered. Returns whether that ends a failure, so that the account must be reloaded.
     pub(super) fn finished(&mut self, update: &AccountRecordUpdate) -> bool {
         let state = self.0.get_or_insert_default();
         for done in update.writes.iter().map(key) {
             state.failed.retain(|(it, _)| key(it) != done);
-            if state.written.len() < MAX_RECORDS && !state.written.contains(&done) {
-                state.written.push(done);
-            }
         }
         state
             .failing_since
@@ -195,4 +206,42 @@ fn key(write: &AccountRecordWrite) -> u64 {
     let mut hasher = DefaultHasher::new();
     target(write).hash(&mut hasher);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn update(value: u8) -> AccountRecordUpdate {
+        let write = AccountRecordWrite::Put {
+            kind: kinds::ALL[0],
+            name: String::new(),
+            value: vec![value],
+            terms: Vec::new(),
+        };
+        AccountRecordUpdate {
+            account: BareJid::parse("a@example.com").unwrap(),
+            writes: vec![write],
+            limit: 0,
+        }
+    }
+
+    fn retries(mut writes: BackgroundWrites) -> Vec<AccountRecordWrite> {
+        let updates = writes.take_retries(&update(0).account);
+        updates.into_iter().flat_map(|it| it.writes).collect()
+    }
+
+    #[test]
+    fn a_failed_write_never_undoes_a_later_one_that_is_unanswered() {
+        let (mut home, mut next, mut busy) = <[BackgroundWrites; 3]>::default().into();
+        home.failed(update(1), 0);
+        busy.requested(&update(2));
+        busy.take_over(home.handover(), 0);
+        assert_eq!(retries(busy), []);
+
+        home.requested(&update(2));
+        next.take_over(home.handover(), 0);
+        assert_eq!(retries(next), update(2).writes);
+        assert_eq!(retries(home), update(2).writes);
+    }
 }

@@ -100,6 +100,14 @@ impl Account {
         }
     }
 
+    /// Notes an operation when it is requested, and again when it starts: an earlier one may have failed in between.
+    #[inline]
+    pub(crate) fn note_operation(&mut self, operation: &AccountStoreOperation) {
+        if let AccountStoreOperation::Data(update) = operation {
+            self.records.requested(update);
+        }
+    }
+
     /// Applies the store's result for records that were written in the background.
     fn finish_update(
         &mut self,

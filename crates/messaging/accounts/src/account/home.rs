@@ -271,6 +271,9 @@ impl AccountActorState {
         }
         if !step.writes.is_empty() || !effects.0.is_empty() {
             let writes = std::mem::take(&mut step.writes);
+            for (write, _) in &writes {
+                self.account.note_operation(&write.change);
+            }
             let held = AccountInputOutcome {
                 effects,
                 writes,
