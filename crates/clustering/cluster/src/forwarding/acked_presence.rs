@@ -1,23 +1,31 @@
-//! Clients' presence that a peer has acknowledged ahead of earlier messages.
+//! Presence that a peer has acknowledged ahead of earlier messages.
 //!
-//! If the peer crashes, the earlier messages are resent. A join among them would undo the later leave, unless that is
-//! resent too (RFC 6120 §10.1).
+//! If the peer crashes, the earlier messages are resent. A join among them would undo the later leave, or lack its phone's
+//! request to follow the room, unless those are resent too (RFC 6120 §10.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    ClientStanza, PeerEnvelope, PeerMessage, SessionKey, SessionToAccountMessage,
+    ClientStanza, PeerEnvelope, PeerMessage, SessionId, SessionToAccountMessage,
 };
-use rookery_stanza::{Jid, StanzaType};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaType};
 
 /// Beyond this size, the oldest presence is forgotten.
 const MAX_BYTES: usize = 4 << 20;
 
-/// The presence in acknowledged peer messages, by sequence number.
+/// The presence in acknowledged peer messages, and its size, by sequence number.
 #[derive(Debug, Default)]
 pub(super) struct AckedPresence {
-    batches: BTreeMap<u64, (SessionKey, Vec<ClientStanza>)>,
+    messages: BTreeMap<u64, (PeerMessage, usize)>,
     bytes: usize,
+}
+
+/// The sender and the recipient of presence, between which its order counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    session: Option<SessionId>,
+    from: Option<Jid>,
+    to: Option<BareJid>,
 }
 
 impl AckedPresence {
@@ -26,71 +34,86 @@ impl AckedPresence {
     }
 
     pub(super) fn add(&mut self, number: u64, message: &PeerMessage) {
-        if let PeerMessage::FromSession(session, SessionToAccountMessage::Submit(batch)) = message
-            && batch.iter().any(is_presence)
-        {
-            let presence: Vec<_> = batch.iter().filter(|it| is_presence(it)).cloned().collect();
-            self.bytes += size(&presence);
-            self.batches.insert(number, (session.clone(), presence));
+        let mut bytes = 0;
+        let presence = select(message, |_, stanza| {
+            bytes += size_of::<ClientStanza>() + stanza.size();
+            true
+        });
+        if let Some(presence) = presence {
+            self.bytes += bytes;
+            self.messages.insert(number, (presence, bytes));
         }
     }
 
     /// Forgets what precedes the first unacknowledged message.
     pub(super) fn trim(&mut self, first: u64) {
-        while let Some(oldest) = self.batches.first_entry()
+        while let Some(oldest) = self.messages.first_entry()
             && (*oldest.key() < first || self.bytes > MAX_BYTES)
         {
-            self.bytes -= size(&oldest.remove().1);
+            self.bytes -= oldest.remove().1;
         }
     }
 
-    /// Returns a window's unacknowledged messages, with the presence that has replaced theirs. `None` marks an
+    /// Returns a window's unacknowledged messages, with the presence that has followed theirs. `None` marks an
     /// acknowledged message.
     pub(super) fn merge(
         mut self,
         window: impl Iterator<Item = (u64, Option<PeerEnvelope>)>,
     ) -> Vec<PeerEnvelope> {
-        let recipient = |it: &ClientStanza| it.stanza.to.as_ref().map(Jid::bare);
         let (mut merged, mut resent) = (Vec::new(), BTreeSet::new());
         for (number, envelope) in window {
             if let Some(envelope) = envelope {
-                if let PeerMessage::FromSession(session, SessionToAccountMessage::Submit(batch)) =
-                    &envelope.message
-                {
-                    let presence = batch.iter().filter(|it| is_presence(it));
-                    resent.extend(presence.map(|it| (session.id, recipient(it))));
-                }
+                select(&envelope.message, |session, it| {
+                    resent.insert(Route::of(session, it));
+                    false
+                });
                 merged.push(envelope);
-            } else if let Some((session, mut batch)) = self.batches.remove(&number) {
-                batch.retain(|it| resent.contains(&(session.id, recipient(it))));
-                if !batch.is_empty() {
-                    let batch = SessionToAccountMessage::Submit(batch);
-                    merged.push(PeerEnvelope {
-                        number,
-                        ..PeerMessage::FromSession(session, batch).into()
-                    });
-                }
+            } else if let Some((message, _)) = self.messages.remove(&number) {
+                let follows = |session, it: &Stanza| resent.contains(&Route::of(session, it));
+                merged.extend(select(&message, follows).map(|it| PeerEnvelope {
+                    number,
+                    ..it.into()
+                }));
             }
         }
         merged
     }
 }
 
-fn is_presence(sent: &ClientStanza) -> bool {
-    matches!(sent.stanza.kind, StanzaType::Presence(_))
+impl Route {
+    fn of(session: Option<SessionId>, presence: &Stanza) -> Self {
+        Self {
+            session,
+            from: presence.from.clone().filter(|_| session.is_none()),
+            to: presence.to.as_ref().map(Jid::bare),
+        }
+    }
 }
 
-fn size(batch: &[ClientStanza]) -> usize {
-    batch
-        .iter()
-        .map(|it| size_of::<ClientStanza>() + it.stanza.size())
-        .sum()
+/// Copies a message from a session or for a service, with only the presence that `keeps` accepts.
+fn select(
+    message: &PeerMessage,
+    mut keeps: impl FnMut(Option<SessionId>, &Stanza) -> bool,
+) -> Option<PeerMessage> {
+    let mut keeps =
+        |session, it: &Stanza| matches!(it.kind, StanzaType::Presence(_)) && keeps(session, it);
+    match message {
+        PeerMessage::ForService(stanza, _) => keeps(None, stanza).then(|| message.clone()),
+        PeerMessage::FromSession(session, SessionToAccountMessage::Submit(batch)) => {
+            let kept = batch
+                .iter()
+                .filter(|it| keeps(Some(session.id), &it.stanza));
+            let kept = Some(kept.cloned().collect::<Vec<_>>()).filter(|it| !it.is_empty())?;
+            let batch = SessionToAccountMessage::Submit(kept);
+            Some(PeerMessage::FromSession(session.clone(), batch))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::SessionId;
-    use rookery_stanza::Stanza;
+    use rookery_delivery::SessionKey;
 
     use super::*;
 
@@ -110,14 +133,26 @@ mod tests {
         )
     }
 
+    fn for_service(session: u64, xml: &'static str) -> PeerMessage {
+        let from = Jid::parse(&format!("juliet@capulet.example/{session}")).unwrap();
+        let stanza = Stanza::parse_trusted(xml.into()).unwrap();
+        PeerMessage::ForService(stanza.with_from(from), None)
+    }
+
     #[test]
-    fn presence_is_resent_behind_the_presence_that_it_replaces() {
+    fn presence_is_resent_behind_the_presence_that_it_follows() {
         let join = "<presence to='hall@rooms.example/a'/>";
         let leave = "<presence to='hall@rooms.example/b' type='unavailable'/>";
         let message = "<message to='hall@rooms.example'/>";
         for (earlier, session, later, is_resent) in [
             (join, 1, leave, true),
             (leave, 1, join, true),
+            (
+                join,
+                1,
+                "<presence to='hall@rooms.example' type='probe'/>",
+                true,
+            ),
             (
                 "<presence/>",
                 1,
@@ -129,13 +164,16 @@ mod tests {
             (join, 1, message, false),
             (message, 1, leave, false),
         ] {
-            let mut acked = AckedPresence::default();
-            acked.add(2, &submit(session, later));
-            acked.trim(1);
-            let merged = acked.merge([(1, Some(submit(1, earlier).into())), (2, None)].into_iter());
-            let expected = is_resent.then(|| (2, submit(session, later)));
-            let resent = merged.get(1).map(|it| (it.number, &it.message));
-            assert_eq!(format!("{resent:?}"), format!("{expected:?}"), "{earlier}");
+            for send in [submit, for_service] {
+                let mut acked = AckedPresence::default();
+                acked.add(2, &send(session, later));
+                acked.trim(1);
+                let merged =
+                    acked.merge([(1, Some(send(1, earlier).into())), (2, None)].into_iter());
+                let expected = is_resent.then(|| (2, send(session, later)));
+                let resent = merged.get(1).map(|it| (it.number, &it.message));
+                assert_eq!(format!("{resent:?}"), format!("{expected:?}"), "{earlier}");
+            }
         }
     }
 
@@ -148,6 +186,6 @@ mod tests {
         acked.trim(1);
         assert!((MAX_BYTES / 2..=MAX_BYTES).contains(&acked.bytes));
         acked.trim(100_000);
-        assert_eq!((acked.batches.len(), acked.bytes), (0, 0));
+        assert_eq!((acked.messages.len(), acked.bytes), (0, 0));
     }
 }
