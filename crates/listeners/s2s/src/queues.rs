@@ -19,7 +19,7 @@ pub(crate) struct OutboundQueues {
     bytes: usize,
     /// Set at shutdown, after which no more stanzas are accepted.
     is_closed: bool,
-    /// The stanzas of rooms that came after that.
+    /// The stanzas of rooms and clients that came after that.
     abandoned: Vec<ServiceStanza>,
     pub(crate) occupants: RemoteRoomDeduplicator,
 }
@@ -172,9 +172,10 @@ impl OutboundQueues {
             .for_each(RemoteServerQueue::request_close);
     }
 
-    /// Keeps a room's stanza and its permit until the process exits, if the queues are closed. Otherwise returns it.
+    /// Keeps a room's or client's stanza and its permit until the process exits, if the queues are closed. Otherwise
+    /// returns it.
     ///
-    /// The room then resends its messages as after a crash, whereas a bounce would remove the occupant.
+    /// The sender gets no acknowledgement, and resends it as after a crash. A bounce would remove a room's occupant.
     pub(crate) fn abandon_if_closed(
         &mut self,
         outward: ServiceStanza,
@@ -184,7 +185,7 @@ impl OutboundQueues {
         let from = outward.stanza.from.as_ref();
         if self.is_closed
             && self.abandoned.len() < limits.queue_stanzas
-            && from.is_some_and(|it| has_rooms(it.domain()))
+            && from.is_some_and(|it| it.is_full() || has_rooms(it.domain()))
         {
             self.abandoned.push(outward);
             return None;
@@ -264,9 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn closed_queues_keep_only_stanzas_of_rooms_up_to_the_limit() {
+    fn closed_queues_keep_only_stanzas_of_rooms_and_clients_up_to_the_limit() {
         let limits = FederationConfig {
-            queue_stanzas: 1,
+            queue_stanzas: 2,
             ..FederationConfig::default()
         };
         let is_kept = |queues: &mut OutboundQueues, from| {
@@ -280,8 +281,8 @@ mod tests {
         let mut queues = OutboundQueues::default();
         assert!(!is_kept(&mut queues, "a@rooms"));
         queues.close();
-        let kept = ["a@host", "a@rooms", "a@rooms"].map(|it| is_kept(&mut queues, it));
-        assert_eq!(kept, [false, true, false]);
+        let kept = ["a@host", "a@host/b", "a@rooms", "a@rooms"].map(|it| is_kept(&mut queues, it));
+        assert_eq!(kept, [false, true, true, false]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(crate) struct SimulatedExternalConnection {
     pub(crate) is_connected: AtomicBool,
     /// Whether the shutdown has closed the link, which then refuses stanzas.
     pub(super) is_closed: AtomicBool,
-    /// The closed link keeps the stanzas of rooms instead.
+    /// The closed link keeps the stanzas of rooms and clients instead.
     abandoned: Mutex<Vec<ServiceStanza>>,
     queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
@@ -117,7 +117,9 @@ impl DomainService for SimulatedExternalConnection {
         let inlet = self.inlet.get().unwrap();
         let has_rooms = |domain: &str| inlet.has_rooms(domain);
         let from = outward.stanza.from.as_ref();
-        if self.is_closed.load(Ordering::Relaxed) && from.is_some_and(|it| has_rooms(it.domain())) {
+        if self.is_closed.load(Ordering::Relaxed)
+            && from.is_some_and(|it| it.is_full() || has_rooms(it.domain()))
+        {
             self.abandoned.lock().push(outward);
             return Ok(());
         }

@@ -338,3 +338,17 @@ fn the_store_returns_while_a_late_node_saves_its_sessions() {
         sim.restart_all();
     });
 }
+
+#[test]
+fn the_store_returns_after_the_link_to_a_remote_server_has_closed() {
+    for seconds in [6, 10, 14, 18] {
+        run_scenario(SimulationSetup { nodes: 1, ..ALL }, async |sim| {
+            let romeo = sim.log_in("romeo/one", 0).await;
+            sim.take_store_away(Duration::from_secs(seconds));
+            sim.send_to_service(romeo, REMOTE_USER);
+            sim.run_for(100).await;
+            sim.restart_all_after(20);
+            sim.until_nodes_serve().await;
+        });
+    }
+}
