@@ -131,6 +131,12 @@ impl Checker {
         }
     }
 
+    /// Whether a push service has taken a notification for this account's phone.
+    pub(crate) fn is_woken(&self, account: &BareJid) -> bool {
+        let mut covered = self.pushes.covered.iter();
+        covered.any(|it| it.0 == *account && it.1 == PHONE_DEVICE)
+    }
+
     /// Records that an account's actor starts. Returns whether it has run before.
     pub(crate) fn home_begins(&mut self, account: &BareJid) -> bool {
         self.pushes.began.insert(account.clone(), Instant::now());

@@ -101,3 +101,32 @@ fn restored_sessions_outlast_a_failed_load_of_their_accounts() {
         }
     });
 }
+
+#[test]
+fn a_phone_is_woken_for_what_its_crashed_session_had_not_confirmed() {
+    for (is_home_elsewhere, is_moving) in [(false, false), (true, false), (false, true)] {
+        for is_confirmed in [false, true] {
+            run_scenario(CHAT, async |sim| {
+                let romeo = sim.log_in("romeo/one", 2).await;
+                if is_home_elsewhere {
+                    let other = sim.log_in("nurse/two", 2).await;
+                    sim.set_priority(other, -1);
+                }
+                let phone = sim.log_in("nurse/one", usize::from(is_moving)).await;
+                if !is_confirmed {
+                    sim.set_acks(phone, AckPolicy::Withheld);
+                }
+                sim.send_to(romeo, &sim.jid(phone), false);
+                sim.settle(QUIET_TIME).await;
+                if is_moving {
+                    sim.resume_on(phone, 0);
+                    sim.run_for(30).await;
+                }
+                sim.crash(0);
+                sim.settle(Duration::from_secs(25)).await;
+                assert_eq!(sim.is_woken(phone), !is_confirmed);
+                sim.set_acks(phone, AckPolicy::WhenAsked);
+            });
+        }
+    }
+}

@@ -67,6 +67,10 @@ impl Simulator {
         self.context.checker().messages_read(stream.id)
     }
 
+    pub(crate) fn is_woken(&self, client: usize) -> bool {
+        self.context.checker().is_woken(&self.jid(client).bare())
+    }
+
     /// Whether the store has a last logout of the client's account.
     pub(crate) async fn has_last_logout(&self, client: usize) -> bool {
         let (store, account) = (&self.stores.accounts, self.jid(client).bare());

@@ -238,7 +238,11 @@ impl Account {
             if self.sessions.is_empty() {
                 step.next_effects().push(AccountEffect::Online(false));
             }
+            let is_lost = returned.is_empty() && session.sent_rows().next().is_some();
             self.offline().release_rows(session, step);
+            if is_lost {
+                self.note_lost_session(cx);
+            }
             self.bind_next_pending(&key.jid, cx, step);
         }
         self.reroute_all(returned, ended.as_ref(), cx, step);

@@ -104,6 +104,7 @@ impl Account {
             );
         }
         if let Some(resource) = stanza.from.as_ref().filter(|_| is_departure(&stanza)) {
+            self.note_lost_session(cx);
             return self.with_contacts(cx, step, |it, step| {
                 it.announce_crashed_resource(resource.clone(), cx, step);
             });

@@ -390,9 +390,12 @@ impl Account {
             // Nothing to do here: the actor that runs the account answers a `Recall`, which is
             // another node's request to get its unprocessed stanzas back.
             AccountInput::Recall => {}
-            AccountInput::SessionsLost(sessions) => self.with_contacts(cx, step, |it, step| {
-                it.announce_lost_sessions(sessions, cx, step);
-            }),
+            AccountInput::SessionsLost(sessions) => {
+                self.note_lost_session(cx);
+                self.with_contacts(cx, step, |it, step| {
+                    it.announce_lost_sessions(sessions, cx, step);
+                });
+            }
         }
     }
 

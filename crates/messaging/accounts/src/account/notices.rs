@@ -6,7 +6,9 @@ use rookery_delivery::{SessionDelivery, SessionId};
 use rookery_extension::{AccountSessionsView, AccountView, SessionView};
 use rookery_stanza::payload::mucsub;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
+use rookery_storage::message_log::MessageRow;
 
+use super::deliver::stored_message;
 use super::push::Notice;
 use super::session::AccountSession;
 use super::sessions::AccountSessions;
@@ -137,6 +139,26 @@ impl Account {
                 self.note_stored(stanza, row, ended.is_none_or(|it| it.has(row)), cx);
             } else if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
                 self.add_notice(self.notice_for_phone(&without_delay(stanza), ended, cx), cx);
+            }
+        }
+    }
+
+    /// Notes that a session was lost, and so cannot report its unconfirmed messages. They are read from the log instead.
+    pub(super) fn note_lost_session(&mut self, cx: &AccountInputContext<'_>) {
+        let devices = cx.env.features.devices(self.view(cx)).into_iter();
+        if let Some(after) = devices.map(|it| self.push.own_position(it.key)).min() {
+            self.owed.read_for_push(after);
+        }
+    }
+
+    /// Notes the messages of the log that no session has.
+    pub(super) fn note_unreported(&mut self, rows: &[MessageRow], cx: &AccountInputContext<'_>) {
+        for row in rows {
+            if !self.sessions.have_row(row.id)
+                && !self.owed.is_unpersisted(row.id)
+                && let Ok(message) = stored_message(row, self.view(cx), cx)
+            {
+                self.note_stored(&message, row.id, true, cx);
             }
         }
     }

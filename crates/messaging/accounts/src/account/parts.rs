@@ -108,6 +108,11 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        if self.owed.take_read_for_push() {
+            self.note_unreported(&rows, cx);
+            self.notify_devices(None, cx, step);
+            return self.offline().read_next_page(step);
+        }
         let (profile, roster) = (profile!(self), self.contacts.roster());
         let prepare = |row: &MessageRow, sessions: &AccountSessions| {
             stored_message(row, profile.view(roster, sessions, cx), cx)

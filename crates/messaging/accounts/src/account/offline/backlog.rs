@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use rookery_delivery::SessionId;
 use rookery_stanza::{StoredMessageId, ns};
 
-use super::OfflineDelivery;
 use super::inbox::SessionBacklog;
+use super::{OfflineDelivery, PageReader};
 use crate::account::effect::{
     AccountEffect, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
@@ -35,13 +35,13 @@ impl OfflineDelivery<'_> {
             let is_offline_recipient = self.owed.offline_recipient == Some(session.key.id);
             session.is_ready() && !(is_offline_recipient && waits)
         };
-        if let Some(session) = self.sessions.iter().find(is_due) {
-            let after = session
-                .inbox
-                .backlog
-                .as_ref()
-                .and_then(|backlog| backlog.after);
-            self.owed.reading = Some(session.key.id);
+        let of_session = self.sessions.iter().find(is_due).map(|session| {
+            let after = session.inbox.backlog.as_ref().and_then(|it| it.after);
+            (PageReader::Session(session.key.id), after)
+        });
+        let of_push = (self.owed.push_reads_after).map(|it| (PageReader::Push, Some(it)));
+        if let Some((reader, after)) = of_push.or(of_session) {
+            self.owed.reading = Some(reader);
             step.write(StoreOperationWithEffects::new(AccountStoreOperation::Read(
                 after,
             )));
@@ -83,7 +83,7 @@ impl OfflineDelivery<'_> {
         (self.owed.offline_recipient, self.owed.has_unclaimed) = (next, false);
         // This session now also gets the offline messages. Discard any page of stored messages that is being read for
         // it, because that page would skip the earlier offline messages.
-        self.owed.is_outdated |= self.owed.reading == next;
+        self.owed.is_outdated |= self.owed.reading == next.map(PageReader::Session);
     }
 
     /// Lets a session that has just become available take the messages that only detached sessions hold. Its client may

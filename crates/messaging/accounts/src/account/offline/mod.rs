@@ -55,8 +55,10 @@ pub(super) struct OfflineMessages {
     has_appended: bool,
     /// The session that receives offline messages.
     offline_recipient: Option<SessionId>,
-    /// The session for which a page of stored messages is being read.
-    reading: Option<SessionId>,
+    /// For whom a page of stored messages is being read.
+    reading: Option<PageReader>,
+    /// Set while push needs the page after this id.
+    push_reads_after: Option<StoredMessageId>,
     /// Whether the page of stored messages that is being read is stale, and must be discarded when it arrives.
     is_outdated: bool,
     /// When to repeat a failed read, in unix milliseconds.
@@ -67,6 +69,12 @@ pub(super) struct OfflineMessages {
     usage: OfflineUsage,
     /// Stored messages that clients have confirmed, but whose confirmation is not persisted yet.
     unpersisted: BTreeSet<StoredMessageId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PageReader {
+    Session(SessionId),
+    Push,
 }
 
 /// The offline messages together with the sessions that get them.
@@ -93,6 +101,19 @@ impl OfflineMessages {
 
     pub(super) fn deadline_passed(&mut self, now: u64) {
         self.retry_at.take_if(|it| *it <= now);
+    }
+
+    /// Requests the page after this id for push. It is read only if the log has offline messages.
+    pub(super) fn read_for_push(&mut self, after: StoredMessageId) {
+        if self.has_unclaimed || self.offline_recipient.is_some() {
+            self.push_reads_after = Some(after);
+        }
+    }
+
+    /// Ends a read, if it was for push.
+    pub(super) fn take_read_for_push(&mut self) -> bool {
+        let is_for_push = self.reading.take_if(|it| *it == PageReader::Push).is_some();
+        self.push_reads_after.take_if(|_| is_for_push).is_some()
     }
 
     /// Sets the use of the limits, as read from the message log.

@@ -4,8 +4,8 @@ use rookery_delivery::SessionId;
 use rookery_stanza::{Stanza, StoredMessageId};
 use rookery_storage::message_log::{self, MessageRow};
 
-use super::OfflineDelivery;
 use super::backlog::confirm_received_by_others;
+use super::{OfflineDelivery, PageReader};
 use crate::account::AccountInputContext;
 use crate::account::effect::{AccountEffect, AccountInputOutcome};
 use crate::account::session::AccountSession;
@@ -34,7 +34,7 @@ impl OfflineDelivery<'_> {
         prepare: impl Fn(&MessageRow, &AccountSessions) -> Result<Stanza, Undeliverable>,
         step: &mut AccountInputOutcome,
     ) {
-        let Some(session) = self.owed.reading.take() else {
+        let Some(PageReader::Session(session)) = self.owed.reading.take() else {
             return;
         };
         let is_outdated = std::mem::take(&mut self.owed.is_outdated);

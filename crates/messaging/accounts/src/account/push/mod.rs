@@ -64,6 +64,12 @@ impl Push {
             .is_none_or(|it| it.rule.is_seen(Position::of_own(row)))
     }
 
+    /// A bound for the messages of the account's own log that this device has confirmed or been notified of.
+    pub(super) fn own_position(&self, device: u64) -> StoredMessageId {
+        let order = (self.0.as_ref()).and_then(|it| it.rule.positions.get(&(device, OWN_LOG)));
+        StoredMessageId::from_halves(order.copied().unwrap_or_default(), u64::MAX)
+    }
+
     /// Records that a client has confirmed messages. It runs on these `devices`, and the user `is_attending` to it or not.
     pub(super) fn confirm(
         &mut self,
