@@ -130,3 +130,19 @@ fn a_phone_is_woken_for_what_its_crashed_session_had_not_confirmed() {
         }
     }
 }
+
+#[test]
+fn an_old_message_reaches_a_next_home_that_has_yet_to_handle_the_failover() {
+    for slow in [1, 2] {
+        run_scenario(CHAT, async |sim| {
+            let romeo = sim.log_in("romeo/one", 3 - slow).await;
+            let juliet = sim.log_in("juliet/one", 0).await;
+            sim.log_in("juliet/two", slow).await;
+            sim.freeze(0);
+            sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+            sim.starve_for(slow, 12);
+            sim.stall_events(slow, Duration::from_secs(45));
+            sim.until_nodes_serve().await;
+        });
+    }
+}

@@ -44,6 +44,8 @@ pub(super) struct LoadedAccount {
     pub(super) home: AccountActorState,
     /// Since when the account has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
+    /// When a cluster node took the account over. It may have done so before it has handled the failover.
+    pub(super) opened_at: Option<std::time::Instant>,
     /// Whether the account is on the list that the periodic sweep for idle accounts checks.
     pub(super) watched: bool,
     /// Tracks the pending writes of clients' delivery confirmations, each of which holds a
@@ -61,6 +63,7 @@ impl LoadedAccount {
         Self {
             home: AccountActorState::new(Account::new(jid, ingress)),
             idle_since: 0,
+            opened_at: None,
             watched: false,
             confirming: None,
             awaits_confirmations: false,

@@ -75,12 +75,17 @@ impl LoadedAccountTable {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Removes and returns the queued stanzas that were read earlier than `before`.
-    pub(super) fn take_overdue(&mut self, before: Instant) -> Vec<QueuedInput> {
+    /// Removes and returns the queued stanzas that were read earlier than their account's `cutoff`.
+    pub(super) fn take_overdue(
+        &mut self,
+        cutoff: impl Fn(&LoadedAccount) -> Option<Instant>,
+    ) -> Vec<QueuedInput> {
         let mut overdue = Vec::new();
         for place in &self.watched {
             let slot = self.list.get_mut(place.0 as usize);
-            if let Some(slot) = slot.and_then(Option::as_deref_mut) {
+            if let Some(slot) = slot.and_then(Option::as_deref_mut)
+                && let Some(before) = cutoff(slot)
+            {
                 overdue.extend(slot.home.queue.take_overdue(before));
             }
         }

@@ -121,6 +121,7 @@ impl WorkerLocalAccounts {
         let mut slot = LoadedAccount::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
+            slot.opened_at = Some(self.clock.now().into_std());
             remote.await_registrations(&mut slot, self.now);
         }
         let is_unfenced = slot.home.account.epoch() == 0 && account.local().is_some();
@@ -369,7 +370,8 @@ impl WorkerLocalAccounts {
             return;
         };
         let remote = self.remote.as_mut().map(|it| it.take_overdue(before));
-        let local = self.slots.take_overdue(before);
+        let local = (self.slots)
+            .take_overdue(|it| timeouts.queue_cutoff(now, last_failover.max(it.opened_at)));
         for (input, cause) in local.into_iter().chain(remote.unwrap_or_default()) {
             self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }
