@@ -146,19 +146,28 @@ impl Shutdown<'_> {
             let effect = "when next loaded, those rooms resend their latest messages, and sessions drop the duplicates";
             self.timed_out(outcome, effect);
         }
-        if let Some(peers) = &self.saver.peers {
-            self.wait
-                .begin("the other nodes to acknowledge forwarded stanzas");
-            if timeout(FLUSH_TIMEOUT, self.flush(&**peers)).await.is_err() {
-                self.timed_out(outcome, "shutdown continues without their confirmation");
-            }
-        }
+        self.wait_for_peers(outcome).await;
+        let waits_for_store = self.account_tasks.running() > 0;
         self.wait.begin("the stanzas in flight to be stored");
         if timeout(for_accounts, self.until_accounts_are_idle())
             .await
             .is_err()
         {
             self.timed_out(outcome, "shutdown continues and saves the sessions");
+        }
+        // The accounts have sent more since, and the other nodes would resend the stanzas that caused it.
+        if have_moved && waits_for_store {
+            self.wait_for_peers(outcome).await;
+        }
+    }
+
+    async fn wait_for_peers(&self, outcome: &mut ShutdownOutcome) {
+        if let Some(peers) = &self.saver.peers {
+            self.wait
+                .begin("the other nodes to acknowledge forwarded stanzas");
+            if timeout(FLUSH_TIMEOUT, self.flush(&**peers)).await.is_err() {
+                self.timed_out(outcome, "shutdown continues without their confirmation");
+            }
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{ALL, CHAT, run_scenario, run_scenario_from};
 use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
 use crate::setup::SimulationSetup;
@@ -351,4 +353,35 @@ fn the_store_returns_after_the_link_to_a_remote_server_has_closed() {
             sim.until_nodes_serve().await;
         });
     }
+}
+
+#[test]
+fn a_draining_node_answers_a_request_after_a_long_wait_for_the_store() {
+    run_scenario(CHAT, async |sim| {
+        let romeo = sim.log_in_unmanaged("romeo/one", 0).await;
+        let nurse = sim.log_in("nurse/one", 1).await;
+        sim.stall_forwarding(1, Duration::from_millis(600));
+        sim.send_to(nurse, &sim.jid(romeo), false);
+        sim.settle(Duration::from_millis(200)).await;
+        let back = Instant::now() + Duration::from_secs(9);
+        sim.take_store_away(Duration::from_secs(9));
+        sim.settle(Duration::from_millis(600)).await;
+        sim.drain(0);
+        sim.run_for(200).await;
+        sim.send_iq_to(nurse, sim.jid(romeo));
+        while Instant::now() + Duration::from_millis(200) < back {
+            sim.run_for(100).await;
+        }
+        sim.pause(1, 2000);
+        sim.until_nodes_serve().await;
+    });
+}
+
+/// The same with a session that is bound during the drain, just before a write hangs. No script can time that.
+#[test]
+fn a_draining_node_answers_a_request_that_waited_behind_a_late_login() {
+    assert_eq!(
+        crate::run_seed(3_200_602_796_918, None, false).violation,
+        None
+    );
 }
