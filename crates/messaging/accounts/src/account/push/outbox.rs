@@ -24,6 +24,8 @@ const MAX_EARLY_ANSWERS: usize = 16;
 pub(super) struct Outbox {
     /// The devices that this home has notified, each with its notification unless that is done.
     devices: BTreeMap<u64, Option<Notification>>,
+    /// When each device was last notified.
+    sent_at: BTreeMap<u64, u64>,
     /// The ids of answers that may belong to the notifications of the previous home, with whether they are results.
     early_answers: VecDeque<(Box<str>, bool)>,
 }
@@ -73,6 +75,7 @@ impl Outbox {
         request: Option<SentRequest>,
         now: u64,
     ) {
+        self.sent_at.insert(device, now);
         let slot = self.devices.entry(device).or_default();
         let mut before = slot.take();
         let mut covers = before
@@ -131,9 +134,13 @@ impl Outbox {
         }
     }
 
-    /// Takes over a notification of the previous home, unless this one has sent a later one.
+    /// Takes over a notification of the previous home, unless this one has sent a later one or has one pending.
     pub(super) fn take_over(&mut self, device: u64, notification: Notification, now: u64) {
-        self.devices.entry(device).or_insert(Some(notification));
+        let slot = self.devices.entry(device).or_default();
+        if slot.is_none() && self.sent_at.get(&device) < Some(&notification.created) {
+            self.sent_at.insert(device, notification.created);
+            *slot = Some(notification);
+        }
         for (id, is_taken) in std::mem::take(&mut self.early_answers).into_iter().rev() {
             self.answered(&id, is_taken, now);
         }

@@ -207,6 +207,18 @@ fn the_next_home_repeats_a_notification_unless_its_answer_came_first() {
     }
 }
 
+#[test]
+fn the_next_home_repeats_only_a_notification_that_is_later_than_its_own() {
+    for (sent_at, expected) in [(0, vec![]), (5, vec![1])] {
+        let (mut old, mut next) = (Push::default(), notified_of([chat(2)]));
+        next.answered("2", true, 0);
+        old.sent(PHONE, &[&chat(1)], Some(request("1")), sent_at);
+        old.answered("1", false, sent_at);
+        next.take_over(old.handover().unwrap(), 10);
+        assert_eq!(retries(&mut next, 20_000), expected);
+    }
+}
+
 /// The state of a home that loads the account after this write.
 fn loaded(write: Option<AccountRecordWrite>) -> Push {
     let Some(AccountRecordWrite::Put {
