@@ -377,7 +377,7 @@ fn a_draining_node_answers_a_request_after_a_long_wait_for_the_store() {
     });
 }
 
-/// The same with a session that is bound during the drain, just before a write hangs. No script can time that.
+/// The same with a session that is bound during the drain, just before a write hangs. The seed supplies the timing.
 #[test]
 fn a_draining_node_answers_a_request_that_waited_behind_a_late_login() {
     assert_eq!(
