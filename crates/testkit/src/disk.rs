@@ -81,6 +81,24 @@ impl SimulatedDisk {
         self
     }
 
+    /// Makes each sync wait, or lets them go on.
+    pub fn set_stalled(&self, is_stalled: bool) -> io::Result<()> {
+        if is_stalled {
+            fs::write(self.stall(), "")
+        } else {
+            fs::remove_file(self.stall())
+        }
+    }
+
+    /// Whether a sync waits for the stalled disk.
+    pub fn has_waiting_sync(&self) -> bool {
+        fs::metadata(self.stall()).is_ok_and(|it| it.len() > 0)
+    }
+
+    fn stall(&self) -> PathBuf {
+        self.directory.path().join("stall")
+    }
+
     /// Makes writes fail because the disk is full, or lets them succeed again.
     pub fn set_full(&self, full: bool) -> io::Result<()> {
         self.refuse_writes(full.then_some(""))
@@ -125,6 +143,7 @@ impl SimulatedDisk {
             ("TEST_SEEN", self.seen()),
             ("TEST_SYNCED", self.synced()),
             ("TEST_FULL", self.full()),
+            ("TEST_STALL", self.stall()),
         ];
         let variables = variables.map(|(name, path)| (name.to_owned(), path.display().to_string()));
         variables.into_iter().chain(self.faults.clone()).collect()

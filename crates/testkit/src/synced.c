@@ -8,7 +8,7 @@
  *
  * With TEST_UNSYNCED the disk lies: whatever is written to files whose path contains it is never synced.
  * With TEST_SLOW it is slow: each sync takes so many milliseconds. While the file TEST_FULL exists it is full, or, if the
- * file is not empty, read-only.
+ * file is not empty, read-only. While the file TEST_STALL exists, each sync waits, and gives that file a length.
  */
 
 #define _GNU_SOURCE
@@ -244,6 +244,8 @@ static int synced(int descriptor) {
     const char *slow = getenv("TEST_SLOW");
     if (slow)
         usleep(1000 * atoi(slow));
+    while (truncate(getenv("TEST_STALL"), 1) == 0)
+        usleep(10000);
     pthread_mutex_lock(&lock);
     struct file *file = of(descriptor);
     if (file && !is_lied_to(file))

@@ -5,13 +5,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_auth::directory::{Directories, Directory};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
@@ -113,10 +112,9 @@ impl DirectorySet {
 
     /// Watches the files, and runs each directory's periodic check in a task of its own.
     pub async fn run(self: Arc<Self>, context: RecheckContext) -> ! {
-        let (context, mut checks) = (
-            Arc::new(context),
-            Vec::<(Arc<ConfiguredDirectory>, JoinSet<()>)>::new(),
-        );
+        let (context, mut tasks) = (Arc::new(context), JoinSet::new());
+        // Dropping a sender stops its check.
+        let mut checks = Vec::<(Arc<ConfiguredDirectory>, oneshot::Sender<()>)>::new();
         loop {
             let current: Vec<_> = self
                 .running
@@ -124,15 +122,15 @@ impl DirectorySet {
                 .values()
                 .map(|it| Arc::clone(&it.directory))
                 .collect();
-            checks.retain_mut(|(checked, task)| {
-                task.try_join_next().is_none() && current.iter().any(|it| Arc::ptr_eq(it, checked))
+            while tasks.try_join_next().is_some() {}
+            checks.retain(|(checked, stop)| {
+                !stop.is_closed() && current.iter().any(|it| Arc::ptr_eq(it, checked))
             });
             let is_new = |it: &Arc<_>| !checks.iter().any(|(checked, _)| Arc::ptr_eq(checked, it));
             for directory in current.into_iter().filter(is_new).collect::<Vec<_>>() {
-                let (mut task, checked, context) =
-                    (JoinSet::new(), Arc::clone(&directory), Arc::clone(&context));
-                task.spawn(recheck::run(checked, context).map(drop));
-                checks.push((directory, task));
+                let (stop, stopped) = oneshot::channel();
+                checks.push((Arc::clone(&directory), stop));
+                tasks.spawn(recheck::run(directory, Arc::clone(&context), stopped));
             }
             let is_missing = self.has_missing_directory(&context);
             self.metrics

@@ -1,8 +1,9 @@
 //! Users whom the directory no longer has, and wrong answers that say so.
 
 use std::fs;
+use std::time::Duration;
 
-use rookery_testkit::{Client, Server};
+use rookery_testkit::{Client, Server, SimulatedDisk};
 use serde_json::{Value, json};
 
 use super::fixture::{BOT, assert_refused, fast, plain, with_push};
@@ -140,6 +141,36 @@ async fn a_change_of_the_settings_does_not_forget_the_first_answer() {
         }
     }
     panic!("the leaver is still logged in");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_settings_does_not_cut_a_revocation_short() {
+    let service = UserService::start(&["alice", "bob"]).await;
+    let (disk, mut options) = (SimulatedDisk::new().unwrap(), service.options());
+    options.data = Some(disk.seen());
+    options.environment.extend(disk.environment());
+    let server = Server::start(options).await.unwrap();
+    let mut alice = server.log_in("alice", "pc").await.unwrap();
+    let _bob = server.log_in("bob", "pc").await.unwrap();
+    service.lookups(4).await;
+    disk.set_stalled(true).unwrap();
+    service.remove("alice");
+    while !disk.has_waiting_sync() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    // The check with the new settings gets no answer until the write is done.
+    service.set_down(true);
+    service.requests_until("user=").await;
+    let file = server.directory().join("rookery.toml");
+    let settings = fs::read_to_string(&file).unwrap();
+    fs::write(&file, settings + "requests_per_second = 1000\n").unwrap();
+    server.signal("HUP").unwrap();
+    service.requests_until("user=").await;
+    disk.set_stalled(false).unwrap();
+    service.set_down(false);
+    server.until_metric(REVOCATIONS, 1.0).await.unwrap();
+    let error = alice.element().await.unwrap();
+    assert_eq!(error.name(), "error");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -63,8 +63,12 @@ struct Checker {
 /// The result of a host's check: whether revocations are held back.
 type Outcome = Result<bool, AccountError>;
 
-/// Checks the directory's hosts again and again.
-pub(crate) async fn run(directory: Arc<ConfiguredDirectory>, context: Arc<RecheckContext>) -> ! {
+/// Checks the directory's hosts again and again, until `stop` ends.
+pub(crate) async fn run(
+    directory: Arc<ConfiguredDirectory>,
+    context: Arc<RecheckContext>,
+    stop: impl Future,
+) {
     let checker = Checker {
         users: UserCheck::new(Arc::clone(&directory), Arc::clone(&context)),
         warned: Recent::new(Recent::DAY),
@@ -75,6 +79,7 @@ pub(crate) async fn run(directory: Arc<ConfiguredDirectory>, context: Arc<Rechec
     tokio::select! {
         never = checker.repeat(|it, host| it.check_users(host).boxed(), true) => never,
         never = checker.repeat(|it, host| it.maintain(host).boxed(), false) => never,
+        _idle = stop.then(|_| checker.directory.progress.revoking.write()) => {}
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_auth::directory::RevocationCause;
 use rookery_stanza::BareJid;
+use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 use super::users::Logins;
@@ -18,6 +19,8 @@ pub(crate) struct Progress {
     /// The accounts whose last lookup has timed out, with its time.
     pub(super) timed_out: Mutex<HashMap<BareJid, Instant>>,
     pub(super) sweeps: Mutex<HashMap<BareJid, Sweep>>,
+    /// Each revocation holds a share until it has ended the sessions. A check takes the whole lock before it stops.
+    pub(super) revoking: RwLock<()>,
 }
 
 /// The state of the visit of a host's idle accounts. Its position is in the store.

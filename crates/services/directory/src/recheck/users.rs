@@ -321,6 +321,7 @@ impl UserCheck {
         cause: RevocationCause,
     ) -> Result<(), AccountError> {
         let (accounts, directory) = (&self.context.accounts, self.directory.name());
+        let _revoking = self.directory.progress.revoking.read().await;
         // A login or another node may have applied the answer meanwhile.
         let status = accounts.status(&account).await?;
         if status.revocation_cause(directory, verdict.as_ref()) == Some(cause)
