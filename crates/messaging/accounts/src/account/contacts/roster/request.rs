@@ -178,7 +178,7 @@ impl ContactHandler<'_> {
         if let StanzaDestination::Account | StanzaDestination::Component =
             destination_of(jid.as_jid(), &cx.env.hosts)
         {
-            self.end_subscriptions(&item, &mut then);
+            self.end_subscriptions(&item, cx, &mut then);
         }
         let mut write =
             StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
@@ -189,7 +189,15 @@ impl ContactHandler<'_> {
     }
 
     /// Ends the subscriptions with a removed contact (§2.5.2).
-    fn end_subscriptions(&self, item: &RosterItem, out: &mut AccountEffects) {
+    ///
+    /// A blocked contact's end too, because a deletion of this account can no longer find them. But that contact learns
+    /// of no resource (XEP-0191 §3.3).
+    fn end_subscriptions(
+        &self,
+        item: &RosterItem,
+        cx: &AccountInputContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         let tell = |kind: PresenceType| {
             Stanza::presence(kind)
                 .with_from(self.jid.to_jid())
@@ -198,8 +206,9 @@ impl ContactHandler<'_> {
         if has_to(item.subscription) || item.pending_out {
             out.route(tell(PresenceType::Unsubscribe));
         }
-        if has_from(item.subscription) {
-            self.hide_presence(item.jid.as_jid(), out);
+        let contact = item.jid.as_jid();
+        if has_from(item.subscription) && cx.env.features.shares_presence(contact, self.view(cx)) {
+            self.hide_presence(contact, out);
         }
         if has_from(item.subscription) || item.pending_in.is_some() {
             out.route(tell(PresenceType::Unsubscribed));
