@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// The parts of a token. A rate of one token per second adds one part per microsecond.
+const PARTS: i64 = 1_000_000;
+
 /// A refill rate in tokens per second, and a burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefillRate {
@@ -11,10 +14,10 @@ pub struct RefillRate {
     burst: u32,
 }
 
-/// A token bucket rate limiter. To keep spending cheap, it is refilled only when it runs empty.
+/// A token bucket rate limiter.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
-    // The tokens left; negative when the caller has overdrawn the bucket.
+    // The parts of tokens left; negative when the caller has overdrawn the bucket.
     left: i64,
     filled: Instant,
 }
@@ -27,14 +30,8 @@ impl RefillRate {
         (per_second > 0).then_some(Self { per_second, burst })
     }
 
-    fn gained_in(self, time: Duration) -> i64 {
-        let gained = time.as_micros().saturating_mul(self.per_second.into()) / 1_000_000;
-        i64::try_from(gained).unwrap_or(i64::MAX)
-    }
-
-    fn time_for(self, tokens: i64) -> Duration {
-        let micros = tokens.unsigned_abs().saturating_mul(1_000_000) / u64::from(self.per_second);
-        Duration::from_micros(micros.saturating_add(1))
+    fn capacity(self) -> i64 {
+        i64::from(self.burst) * PARTS
     }
 }
 
@@ -44,7 +41,7 @@ impl TokenBucket {
     /// Creates a full token bucket.
     pub fn new(rate: RefillRate, now: Instant) -> Self {
         Self {
-            left: rate.burst.into(),
+            left: rate.capacity(),
             filled: now,
         }
     }
@@ -54,17 +51,15 @@ impl TokenBucket {
     /// A caller that always pauses for that time exceeds the rate by at most the burst size plus
     /// the tokens of one call.
     pub fn spend(&mut self, rate: RefillRate, tokens: usize, now: Instant) -> Option<Duration> {
-        let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
-        // Cap the remaining tokens at the burst size, which a configuration reload may have lowered since the last
-        // call.
-        self.left = self.left.min(rate.burst.into()).saturating_sub(tokens);
-        if self.left >= 0 {
-            return None;
-        }
-        let gained = rate.gained_in(now.saturating_duration_since(self.filled));
-        self.left = self.left.saturating_add(gained).min(rate.burst.into());
-        self.filled = now;
-        (self.left < 0).then(|| rate.time_for(self.left))
+        let elapsed = now.saturating_duration_since(self.filled).as_micros();
+        self.filled = self.filled.max(now);
+        let gained = i64::try_from(elapsed * u128::from(rate.per_second)).unwrap_or(i64::MAX);
+        let cost = i64::try_from(tokens).map_or(i64::MAX, |it| it.saturating_mul(PARTS));
+        let available = self.left.saturating_add(gained).min(rate.capacity());
+        self.left = available.saturating_sub(cost);
+        (self.left < 0).then(|| {
+            Duration::from_micros(self.left.unsigned_abs().div_ceil(rate.per_second.into()))
+        })
     }
 }
 
@@ -90,10 +85,11 @@ mod tests {
         let rate = RefillRate::new(100, 200).unwrap();
         let start = Instant::now();
         let mut bucket = TokenBucket::new(rate, start);
-        bucket.spend(rate, 201, start);
+        bucket.spend(rate, 1, start);
         let late = start + Duration::from_secs(86_400);
-        assert_eq!(bucket.spend(rate, 200, late), None);
-        assert!(bucket.spend(rate, 300, late).is_some());
+        assert_eq!(bucket.spend(rate, 199, late), None);
+        assert_eq!(bucket.spend(rate, 1, late), None);
+        assert!(bucket.spend(rate, 1, late).is_some());
     }
 
     #[test]
@@ -113,20 +109,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn caller_that_honours_delays_stays_within_burst_and_rate(
-            spent in prop::collection::vec((1usize..500, 0u64..50), 1..200),
+        fn caller_that_honours_delays_stays_within_burst_and_rate_in_every_interval(
+            spent in prop::collection::vec((1u64..500, prop_oneof![0u64..50, 0u64..2000]), 1..200),
         ) {
             let rate = RefillRate::new(1_000, 300).unwrap();
-            let start = Instant::now();
-            let (mut bucket, mut now, mut total) = (TokenBucket::new(rate, start), start, 0);
+            let mut now = Instant::now();
+            let mut bucket = TokenBucket::new(rate, now);
+            // For each call, its time and the tokens since.
+            let mut intervals = Vec::new();
             for (tokens, pause) in spent {
                 now += Duration::from_millis(pause);
-                total += tokens as u128;
-                if let Some(wait) = bucket.spend(rate, tokens, now) {
-                    now += wait;
+                intervals.push((now, 0));
+                now += bucket.spend(rate, tokens.try_into().unwrap(), now).unwrap_or_default();
+                for (start, total) in &mut intervals {
+                    *total += u128::from(tokens);
+                    prop_assert!(*total <= 300 + now.duration_since(*start).as_millis());
                 }
-                let earned = now.duration_since(start).as_millis();
-                prop_assert!(total <= 300 + earned + 1);
             }
         }
     }
