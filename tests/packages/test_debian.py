@@ -64,6 +64,25 @@ touch rookery-data/development-accounts.txt
 rookery user add bob@localhost --password correct-horse 2>&1 | grep 'development server'
 test "$(rookery user list)" = bob@localhost
 """
+# Checks, as root, files that the service may or may not read.
+READERS = """
+dpkg --no-triggers --install /packages/first.deb
+cd /etc/rookery
+refuses() { if rookery check-config 2>/packages/error; then exit 1; fi; grep "$1.*Permission denied" /packages/error; }
+chgrp root rookery.toml
+refuses rookery.toml
+chgrp rookery rookery.toml
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key.pem -out chain.pem
+export ROOKERY_TLS_CERTIFICATE=$PWD/chain.pem ROOKERY_TLS_KEY=$PWD/key.pem
+cd /
+groupadd keys
+chgrp keys $ROOKERY_TLS_KEY
+chmod 640 $ROOKERY_TLS_KEY
+refuses key.pem
+usermod --append --groups keys rookery
+rookery check-config
+ROOKERY_TLS_KEY=/missing rookery serve 2>&1 | grep 'does not use /etc/rookery/rookery.toml'
+"""
 # Upgrades from a package that installed the configuration world-readable, and had no overrides.
 PERMISSIONS = """
 cd /packages
@@ -125,12 +144,17 @@ class Debian(unittest.TestCase):
         contents = run("dpkg-deb", "--contents", self.packages[0])
         for page in ["rookery", "rookery-serve", "rookery-user-add"]:
             self.assertIn(f"./usr/share/man/man1/{page}.1.gz", contents)
+        page = 'dpkg-deb --fsys-tarfile "$0" | tar -xO ./usr/share/man/man1/rookery-serve.1.gz | zcat'
+        self.assertRegex(run("sh", "-c", page, self.packages[0]), r'\.TH rookery-serve 1 [\d-]{10} "Rookery \d')
 
     def test_settings_outlive_upgrades_and_its_removal(self):
         self.run_in_copy(LIFE)
 
     def test_commands_reach_the_installed_server_unless_another_is_meant(self):
         self.run_in_copy(COMMANDS)
+
+    def test_root_checks_the_configuration_as_the_service(self):
+        self.run_in_copy(READERS)
 
     def test_an_upgrade_hides_the_settings_unless_the_administrator_chose_otherwise(self):
         self.run_in_copy(PERMISSIONS)

@@ -3,7 +3,7 @@
 //! A running server keeps its settings when its file becomes invalid. That is when operators need their commands most,
 //! so those that do not depend on the invalid settings go on with a warning.
 
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use rookery_admin::AdminClient;
 use rookery_config::{ConfigKeys, ConfigProblem, ConfigSources, LoadedConfig, RookeryConfig};
@@ -22,7 +22,24 @@ const SERVER_VARIABLES: [&str; 2] = ["ROOKERY_DATA_DIR", "ROOKERY_ADMIN_SOCKET"]
 
 /// Loads the configuration of a server that is to start. Without a file, that is a development server.
 pub(crate) fn to_serve(file: Option<PathBuf>) -> Result<LoadedConfig, CliError> {
-    Ok(rookery_config::load(&given(file))?)
+    let loaded = rookery_config::load(&given(file))?;
+    if loaded.file.is_none() && Path::new(INSTALLED_FILE).exists() {
+        output::print_error(&format!(
+            "note: this server does not use {INSTALLED_FILE}; name that file with --config"
+        ));
+    }
+    Ok(loaded)
+}
+
+/// Loads a configuration to check it. For the installed one, root continues as the service's user, who can read fewer files.
+pub(crate) fn to_check(file: Option<PathBuf>) -> Result<LoadedConfig, CliError> {
+    let loaded = load(file)?;
+    let path = loaded.file.as_ref().and_then(|it| path::absolute(it).ok());
+    if path.is_none_or(|it| it != Path::new(INSTALLED_FILE)) {
+        return Ok(loaded);
+    }
+    DataDirectory::switch_to_owner(&loaded.config.data_dir)?;
+    load(loaded.file)
 }
 
 /// Loads the configuration of the server that a command is meant for.

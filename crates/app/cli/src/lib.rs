@@ -53,7 +53,7 @@ Exit codes:
 #[derive(Debug, Parser)]
 #[command(name = "rookery", version = build::VERSION, after_help = AFTER_HELP)]
 struct Cli {
-    /// The configuration file; by default rookery.toml in the working directory. Without one, commands for a server use
+    /// The configuration file; by default rookery.toml in the working directory. Without one, all commands but `serve` use
     /// /etc/rookery/rookery.toml if that exists
     #[arg(
         long,
@@ -299,7 +299,7 @@ fn execute(cli: Cli) -> Result<(), CliError> {
 }
 
 fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
-    let loaded = load(file)?;
+    let loaded = configuration::to_check(file)?;
     let mut warnings = 0;
     for finding in rookery_node::check_certificates(&loaded.config)? {
         let kind = if finding.is_certain {

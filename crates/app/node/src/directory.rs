@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rookery_storage_embedded::{StoreLock, StoreLockError};
 use rustix::process::{Gid, Uid, geteuid};
@@ -75,7 +76,7 @@ impl DataDirectory {
         if user.is_root() || !geteuid().is_root() {
             return Ok(());
         }
-        let gone_on = set_thread_groups(&[])
+        let gone_on = set_thread_groups(&groups_of(user))
             .and_then(|()| set_thread_res_gid(group, group, group))
             .and_then(|()| set_thread_res_uid(user, user, user));
         gone_on.map_err(|error| NodeError::Directory {
@@ -200,6 +201,17 @@ impl DataDirectory {
         }
         write_private(&self.path.join("secret"), secret)
     }
+}
+
+/// The groups that a service of this user gets; none if the system does not know the user.
+fn groups_of(user: Uid) -> Vec<Gid> {
+    let output = Command::new("id")
+        .args(["-G", &user.as_raw().to_string()])
+        .output();
+    String::from_utf8_lossy(&output.map(|it| it.stdout).unwrap_or_default())
+        .split_whitespace()
+        .filter_map(|it| it.parse().ok().map(Gid::from_raw))
+        .collect()
 }
 
 /// Atomically writes a file that only this user can read.
