@@ -34,6 +34,11 @@ AREAS = {
     "node_health": "Nodes and federation",
 }
 
+EXAMPLE = """```sh
+curl http://127.0.0.1:9091/admin/v1/add_user --header "Authorization: Bearer $TOKEN" \\
+  --header 'Content-Type: application/json' --data '{"jid": "alice@example.org", "password": "correct horse"}'
+```"""
+
 #: Keywords of JSON Schema that become a note in the field's description.
 NOTES = {"minimum": "Minimum", "maximum": "Maximum", "maxLength": "Maximum length", "default": "Default"}
 #: With any other keyword, the reference would be incomplete.
@@ -175,8 +180,10 @@ class Reference:
     def index(self, file: str) -> Iterator[str]:
         yield "# HTTP API"
         yield escape(self.document["info"]["description"])
+        yield "Send the token as `Authorization: Bearer TOKEN`, and the request fields as one JSON object:"
+        yield EXAMPLE
         yield (
-            "Send the token as `Authorization: Bearer TOKEN`. [Integrate your backend](../operations/backend.md) has "
+            "[Integrate your backend](../operations/backend.md) has more "
             "examples, and [Administration](../operations/administration.md) explains the roles. These pages are "
             f"generated from the [OpenAPI file]({posixpath.relpath(file, posixpath.dirname(INDEX))})."
         )
@@ -190,7 +197,7 @@ class Reference:
 
     def area(self, title: str, operations: list[Operation]) -> Iterator[str]:
         yield f"# {title}"
-        yield "All operations of the [HTTP API](README.md) have the same [errors](README.md#errors)."
+        yield "Bodies are JSON. All operations of the [HTTP API](README.md) have the same [errors](README.md#errors)."
         rows = ([f"[{code(each.name)}](#{each.name})", escape(each.definition["summary"])] for each in operations)
         yield table(["operation", "purpose"], rows)
         for operation in operations:

@@ -99,7 +99,7 @@ fn clients<'a>(
     if !admits_all {
         access.note(
             "refuses some users, so the listener is on loopback, and WebSocket and BOSH are off; \
-             replace the rule with `rookery user ban` or a firewall, and then open them",
+             replace the rule with `rookery user ban`, `rookery name reserve` or a firewall, and then open them",
         );
         address.set_ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
     }
