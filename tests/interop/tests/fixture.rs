@@ -31,15 +31,25 @@ impl InteropFixture {
     }
 
     pub(crate) async fn with_https(https: Option<SocketAddr>) -> Self {
-        let accounts = vec!["romeo".to_owned(), "juliet".to_owned()];
-        let component = free_address().unwrap();
         let extra = format!(
             "[[component]]\nname = \"echo.localhost\"\nsecret = \"{SECRET}\"\nrosters = \"both\"\nmessages = true\n\
              requests = [\"http://jabber.org/protocol/pubsub\"]\n"
         );
+        Self::with_settings(https, extra).await
+    }
+
+    /// Starts a server that expects no component, and so stays healthy while none connects.
+    pub(crate) async fn without_component() -> Self {
+        Self::with_settings(None, String::new()).await
+    }
+
+    async fn with_settings(https: Option<SocketAddr>, extra: String) -> Self {
+        let accounts = vec!["romeo".to_owned(), "juliet".to_owned()];
+        let component = free_address().unwrap();
         let options = ServerOptions {
             accounts,
-            component: Some(component),
+
+            component: (!extra.is_empty()).then_some(component),
             https,
             extra,
             ..ServerOptions::default()

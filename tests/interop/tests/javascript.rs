@@ -93,7 +93,7 @@ async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
 #[tokio::test]
 #[ignore = "interop tier"]
 async fn a_support_engineer_clicks_through_the_console() {
-    let mut fixture = InteropFixture::start().await;
+    let mut fixture = InteropFixture::without_component().await;
     let made = fixture
         .server
         .command(&["admin", "token", "helpdesk", "--role", "admin"]);
