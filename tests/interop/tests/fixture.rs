@@ -48,7 +48,6 @@ impl InteropFixture {
         let component = free_address().unwrap();
         let options = ServerOptions {
             accounts,
-
             component: (!extra.is_empty()).then_some(component),
             https,
             extra,

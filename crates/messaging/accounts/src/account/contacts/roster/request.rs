@@ -190,8 +190,8 @@ impl ContactHandler<'_> {
 
     /// Ends the subscriptions with a removed contact (§2.5.2).
     ///
-    /// A blocked contact's end too, because a deletion of this account can no longer find them. But that contact learns
-    /// of no resource (XEP-0191 §3.3).
+    /// A blocked contact gets the cancellations too, or its presence could reach a later owner of this account's name.
+    /// It gets no unavailable presence, which would reveal the online resources (XEP-0191 §3.3).
     fn end_subscriptions(
         &self,
         item: &RosterItem,
