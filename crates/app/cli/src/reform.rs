@@ -7,7 +7,7 @@ use crate::format::OutputFormat;
 
 use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
-use rookery_node::{DataDirectory, NodeError};
+use rookery_node::NodeError;
 use serde_json::json;
 
 /// Marks this node's cluster as having lost its quorum for good. At its next start, the node forms a new cluster.
@@ -16,8 +16,7 @@ pub(crate) fn reform(
     config: &RookeryConfig,
     format: OutputFormat,
 ) -> Result<(), CliError> {
-    DataDirectory::switch_to_owner(&config.data_dir)?;
-    let directory = DataDirectory::prepare(&config.data_dir)?.cluster();
+    let directory = crate::store::prepare_as_owner(config)?.cluster();
     let failed = |error: rookery_cluster::NodeIdentityError| {
         CliError::from(NodeError::from(rookery_cluster::ClusterError::from(error)))
     };

@@ -14,7 +14,7 @@ use crate::exit::CliError;
 use crate::format::OutputFormat;
 use crate::{output, store};
 use rookery_config::RookeryConfig;
-use rookery_node::{DataDirectory, HostRegistry, NodeError, OpenedStores, StoreKindMark};
+use rookery_node::{HostRegistry, NodeError, OpenedStores, StoreKindMark};
 
 /// How long a command that has changed the store directly waits for the webhook service to accept its events.
 const WEBHOOK_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -124,13 +124,12 @@ impl AdminRequestTarget {
 
 impl DirectStoreAccess {
     fn open(config: &RookeryConfig) -> Result<Self, NodeError> {
-        store::prepare_as_owner(config)?;
+        let directory = store::prepare_as_owner(config)?;
         let runtime = rookery_node::control_runtime(config)?;
         let mut config = config.clone();
         // No server is running, so no logins compete for the CPUs. Use two password hashers per
         // CPU, which keeps all CPUs busy until the end of each import batch.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
-        let directory = DataDirectory::prepare(&config.data_dir)?;
         let registry = MetricRegistry::new();
         let webhooks = rookery_node::start_webhooks(&config, runtime.handle(), &registry)?;
         let opened = OpenedStores::open(&config, &directory, runtime.handle(), &registry);

@@ -176,7 +176,7 @@ fn run(import: &Import<'_>, arguments: &ImportArgs, outcome: &mut Outcome) -> Re
         ));
     }
     let (directory, runtime) = (
-        DataDirectory::prepare(&config.data_dir)?,
+        store::prepare_as_owner(config)?,
         rookery_node::control_runtime(config)?,
     );
     let journal = Journal::open(&arguments.state_file(config))?;

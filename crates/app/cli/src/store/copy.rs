@@ -8,7 +8,7 @@ use rookery_config::{ConfigSources, RookeryConfig, StoreKind};
 use rookery_node::{DataDirectory, KeyStore, StoreKindMark};
 use serde_json::json;
 
-use super::{StoreReader, import_target, open, with_keys};
+use super::{StoreReader, import_target, open, prepare_as_owner, with_keys};
 use crate::backup::progress::BackupProgressLine;
 use crate::exit::CliError;
 use crate::format::OutputFormat;
@@ -25,12 +25,14 @@ pub(super) fn execute(
     };
     let target = rookery_config::load(&sources)?.config;
     check_stores(source, &target)?;
+    // Only threads that start later switch users too.
+    DataDirectory::switch_to_owner(&target.data_dir)?;
     let from = DataDirectory::at(&source.data_dir);
     let report = rookery_node::control_runtime(source)?.block_on(async {
         let reader = Box::pin(StoreReader::open_existing(source)).await?;
         let report = async {
             let keys = reader.keys(source, &from)?.read_checked().await?;
-            let into = DataDirectory::prepare(&target.data_dir)?;
+            let into = prepare_as_owner(&target)?;
             if target.store.kind == StoreKind::Embedded {
                 StoreKindMark::new(&target, &into).accept()?;
             }

@@ -3,7 +3,7 @@
 use rookery_config::{RookeryConfig, StoreKind};
 use rookery_node::{DataDirectory, KeyStore, StoreKindMark};
 
-use super::with_keys;
+use super::{prepare_as_owner, with_keys};
 use crate::exit::CliError;
 use crate::format::OutputFormat;
 
@@ -21,7 +21,7 @@ pub(super) fn adopt(
         "This accepts the store as it is, even if it is empty or only partly restored. The nodes of this \
          configuration form a new cluster on it. Any other cluster that owned it can no longer use it.",
     )?;
-    let directory = directory(config)?;
+    let directory = prepare_as_owner(config)?;
     let adopt = with_keys(config, &directory, async |keys| {
         keys.adopt(may_lose_keys).await
     });
@@ -60,7 +60,7 @@ pub(super) fn rotate_token_key(
         "This invalidates all login tokens, console sessions and unused upload slots. Clients must log in with \
          their passwords once. Connected clients and upload links are not affected.",
     )?;
-    let directory = directory(config)?;
+    let directory = prepare_as_owner(config)?;
     rookery_node::control_runtime(config)?.block_on(Box::pin(async {
         if config.store.kind == StoreKind::Embedded {
             let keys = KeyStore::new(config, &directory, None)?;
@@ -69,11 +69,6 @@ pub(super) fn rotate_token_key(
         with_keys(config, &directory, KeyStore::rotate_token_key).await
     }))?;
     format.print_done("the token key is replaced; running nodes use it within seconds")
-}
-
-fn directory(config: &RookeryConfig) -> Result<DataDirectory, CliError> {
-    DataDirectory::switch_to_owner(&config.data_dir)?;
-    Ok(DataDirectory::prepare(&config.data_dir)?)
 }
 
 fn confirm(is_confirmed: bool, effect: &str) -> Result<(), CliError> {

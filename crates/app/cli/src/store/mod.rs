@@ -148,17 +148,18 @@ async fn check_files_exist(config: &RookeryConfig) -> Result<(), CliError> {
 }
 
 /// Continues as the owner of `data_dir`. Creates it if it is missing, and warns if the server may not be able to use it.
-pub(crate) fn prepare_as_owner(config: &RookeryConfig) -> Result<(), NodeError> {
+pub(crate) fn prepare_as_owner(config: &RookeryConfig) -> Result<DataDirectory, NodeError> {
     let is_new = !config.data_dir.exists();
     DataDirectory::switch_to_owner(&config.data_dir)?;
-    if DataDirectory::prepare(&config.data_dir)?.is_owned_by_root() && is_new {
+    let directory = DataDirectory::prepare(&config.data_dir)?;
+    if directory.is_owned_by_root() && is_new {
         let path = config.data_dir.display();
         output::print_error(&format!(
             "{path} is new and belongs to root; if the server runs as another user, change its owner first: \
              chown -R USER {path}"
         ));
     }
-    Ok(())
+    Ok(directory)
 }
 
 /// Opens a store for writing, on the current runtime.
