@@ -36,7 +36,7 @@ Some metrics exist only in some setups:
 - with PostgreSQL: those that begin with `rookery_postgres_`;
 - with the embedded store: most of those that begin with `rookery_message_log_`.
 
-In metric names, `sm` stands for stream management (XEP-0198). The [glossary](../architecture/overview.md#words) has the other terms.
+In metric names, `sm` stands for stream management (XEP-0198). The [glossary](../architecture/overview.md#glossary) has the other terms.
 
 | metric | type | labels | description |
 |---|---|---|---|
