@@ -56,8 +56,8 @@ rm -r /var/lib/rookery/*
 rookery backup restore /packages/backup
 test -z "$(find /var/lib/rookery ! -user rookery)"
 ROOKERY_DATA_DIR=/moved rookery backup restore /packages/backup 2>&1 | grep 'chown -R'
-rookery export /var/lib/rookery/export
-ROOKERY_DATA_DIR=/imported rookery import /var/lib/rookery/export/index.xml 2>&1 | grep 'chown -R'
+rookery export /packages/export
+ROOKERY_DATA_DIR=/imported rookery import /packages/export/index.xml 2>&1 | grep 'chown -R'
 ROOKERY_DATA_DIR=/rotated rookery store rotate-token-key --yes 2>&1 | grep 'chown -R'
 copy_to() { sed "s|/var/lib/rookery|$1|" /etc/rookery/rookery.toml >/packages/new.toml; rookery store copy --to /packages/new.toml; }
 copy_to /copied 2>&1 | grep 'chown -R'
