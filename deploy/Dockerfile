@@ -15,7 +15,7 @@ COPY --from=build /image /
 LABEL org.opencontainers.image.title="Rookery"
 LABEL org.opencontainers.image.description="XMPP server for providers"
 LABEL org.opencontainers.image.licenses="Apache-2.0"
-LABEL org.opencontainers.image.version="0.3.0"
+LABEL org.opencontainers.image.version="0.4.0"
 LABEL org.opencontainers.image.revision="$SOURCE_REVISION"
 USER 10001:10001
 WORKDIR /var/lib/rookery

@@ -1,4 +1,4 @@
-# For rolling back from server 0.1.0 to 0.0.2: see UPGRADING.md. Server 0.0.2 finds its peers by DNS only, and hangs if it starts
+# For rolling back from server 0.1.0 to 0.0.2: see CHANGELOG.md. Server 0.0.2 finds its peers by DNS only, and hangs if it starts
 # while a cache still has its pod's previous address. This delays its start until such records have expired.
 extraInitContainers:
   - name: wait-for-dns

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests rooms and directory accounts with the data that release 0.2.0 wrote. PREVIOUS_ROOKERY names that binary."""
+"""Tests rooms and directory accounts with the data that release 0.2.0 wrote. RELEASE_0_2_0 names that binary."""
 
 import os
 import subprocess
@@ -15,11 +15,12 @@ from pykit.runner import Suite, main  # noqa: E402
 
 
 def build_previous() -> None:
-    if not os.environ.get("PREVIOUS_ROOKERY"):
-        build = subprocess.run([HERE / "previous", "build", "0.2.0"], stdout=subprocess.PIPE, text=True)
-        if build.returncode != 0:
-            raise Missing("release 0.2.0 does not build")
-        os.environ["PREVIOUS_ROOKERY"] = build.stdout.strip()
+    for variable, version in (("RELEASE_0_2_0", ["0.2.0"]), ("PREVIOUS_ROOKERY", [])):
+        if not os.environ.get(variable):
+            build = subprocess.run([HERE / "previous", "build", *version], stdout=subprocess.PIPE, text=True)
+            if build.returncode != 0:
+                raise Missing(f"the release for {variable} does not build")
+            os.environ[variable] = build.stdout.strip()
 
 
 SUITE = Suite(HERE, programs=["ldapmodify", "mount", "openssl", "slapd"], checks=[build_previous], private_network=True)

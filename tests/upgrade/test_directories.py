@@ -37,7 +37,7 @@ class Directories(SourcesTest):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.previous = Path(os.environ["PREVIOUS_ROOKERY"]).absolute()
+        cls.previous = Path(os.environ["RELEASE_0_2_0"]).absolute()
         cls.server = cls.enterClassContext(Rookery(cls.files, cls.config("jwt"), None, cls.previous))
         cls.tls.load_verify_locations(cls.server.development_ca)
 

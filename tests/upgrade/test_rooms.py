@@ -12,6 +12,7 @@ from pykit.rookery import Cluster, Rookery
 from pykit.server import PASSWORD
 
 PREVIOUS = Path(os.environ.get("PREVIOUS_ROOKERY", "")).absolute()
+FORMER = Path(os.environ.get("RELEASE_0_2_0", "")).absolute()
 ROOM = "team@conference.localhost"
 
 
@@ -41,7 +42,7 @@ class Rooms(unittest.TestCase):
 
     def test_a_stored_membership_ends_with_its_subscription(self):
         node = Rookery()
-        current, node.binary = node.binary, PREVIOUS
+        current, node.binary = node.binary, FORMER
         self.enterContext(node)
         users = ["gone", "granted", "leaving", "staying"]
         node.add_accounts([f"{it}@localhost" for it in users])
