@@ -26,6 +26,7 @@ pub const ALL: &[&str] = &[
     "host.reserved_name",
     "host.revision",
     "host.scram",
+    "host.upload_store",
     "invitation",
     "invited_by",
     "last_activity",
