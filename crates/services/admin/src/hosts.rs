@@ -28,6 +28,14 @@ pub trait HostControl: Send + Sync + fmt::Debug {
     /// Fails unless the host is in the store, so that it can be changed.
     async fn check_is_stored(&self, host: &str) -> AdminResult<()>;
 
+    /// Fails unless [`Self::add`] would accept this host.
+    async fn check_new(
+        &self,
+        host: &str,
+        options: &[String],
+        certificate: Option<&PemCertificate>,
+    ) -> AdminResult<()>;
+
     /// Stores a new host, and serves it on all nodes.
     async fn add(
         &self,
@@ -99,6 +107,10 @@ pub struct HostPolicy {
     pub is_erasing: bool,
     /// Whether accounts were deleted while the domain was not served, and references to them may remain.
     pub has_deferred_removals: bool,
+    /// Whether a removal has left data, and no operator has chosen to serve that again.
+    pub is_removed: bool,
+    /// When the domain was last erased, in Unix milliseconds. A directory's older tokens get no account.
+    pub erased_at: Option<u64>,
     /// The quotas that are set.
     pub quotas: BTreeMap<HostQuota, u64>,
     /// The host's own webhook.
@@ -110,7 +122,7 @@ impl HostPolicy {
     pub fn state(&self) -> HostState {
         if self.is_erasing || self.has_deferred_removals {
             HostState::Erasing
-        } else if self.is_suspended {
+        } else if self.is_suspended || self.is_removed {
             HostState::Suspended
         } else {
             HostState::Active
@@ -187,6 +199,10 @@ pub enum PolicyChange {
     Erasing(bool),
     /// Sets [`HostPolicy::has_deferred_removals`].
     DeferredRemovals(bool),
+    /// Sets [`HostPolicy::is_removed`].
+    Removed(bool),
+    /// Sets [`HostPolicy::erased_at`].
+    ErasedAt(u64),
     /// Sets or lifts a quota.
     Quota(HostQuota, Option<u64>),
     /// Sets or deletes the webhook.

@@ -116,17 +116,17 @@ impl HostControl for HostAdmin {
         }
     }
 
-    async fn add(
+    async fn check_new(
         &self,
         host: &str,
         options: &[String],
-        certificate: Option<PemCertificate>,
-    ) -> AdminResult<PendingNodes> {
+        certificate: Option<&PemCertificate>,
+    ) -> AdminResult<()> {
         if host == ADDRESS {
             return Err(ErrorCode::NameReserved.refuse(format!("{host} is reserved")));
         }
-        let options = parse_options(&self.registry, host, options)?;
-        check_certificate(host, certificate.as_ref())?;
+        parse_options(&self.registry, host, options)?;
+        check_certificate(host, certificate)?;
         let served = &self.registry.served;
         if served.all_domains.contains(host) || self.registry.catalog.contains(host).await? {
             return Err(ErrorCode::HostExists.refuse(format!(
@@ -138,18 +138,20 @@ impl HostControl for HostAdmin {
                 ErrorCode::LimitReached.refuse(format!("a server has at most {MAX_HOSTS} hosts"))
             );
         }
+        Ok(())
+    }
+
+    async fn add(
+        &self,
+        host: &str,
+        options: &[String],
+        certificate: Option<PemCertificate>,
+    ) -> AdminResult<PendingNodes> {
+        self.check_new(host, options, certificate.as_ref()).await?;
+        let options = parse_options(&self.registry, host, options)?;
         // A node that cannot reload would get the host's accounts and rooms without knowing the host.
         if let Some(node) = self.reload_peers().await.first() {
             return Err(AdminError::node_missing(*node));
-        }
-        // The domain has a policy or tokens if it was removed from the file, or by release 0.1.0.
-        let is_own =
-            |it: &TokenEntry| it.config.host.as_deref() == Some(host) && it.creation.is_some();
-        if self.policies().contains_key(host) || self.tokens().iter().any(is_own) {
-            self.registry
-                .catalog
-                .write(host, HostChange::Remove)
-                .await?;
         }
         self.commit(host, HostChange::Add(options, certificate))
             .await

@@ -29,6 +29,8 @@ const REVOKED: &str = "@revoked";
 const SUSPENDED: &str = "suspended";
 const ERASING: &str = "erasing";
 const DEFERRED_REMOVALS: &str = "deferred_removals";
+const REMOVED: &str = "removed";
+const ERASED_AT: &str = "erased_at";
 const WEBHOOK: &str = "webhook";
 
 /// Puts a record, or removes it if there is no value.
@@ -46,6 +48,12 @@ pub(super) struct ProviderSettings {
     revoked_hashes: BTreeSet<String>,
     /// Encrypts the webhook keys again, after a change of `store.key_file`.
     pub(super) rewrapped: Vec<ProviderWrite>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ErasureProto {
+    #[prost(uint64, tag = "1")]
+    at: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -101,6 +109,7 @@ struct LimitProto {
 }
 
 rookery_storage::protobuf_record!(LimitProto, "sender limit");
+rookery_storage::protobuf_record!(ErasureProto, "host erasure");
 rookery_storage::protobuf_record!(QuotaProto, "host quota");
 rookery_storage::protobuf_record!(WebhookProto, "host webhook");
 rookery_storage::protobuf_record!(TokenProto, "token");
@@ -142,6 +151,8 @@ impl ProviderSettings {
             (SUSPENDED, _) => policy.is_suspended = true,
             (ERASING, _) => policy.is_erasing = true,
             (DEFERRED_REMOVALS, _) => policy.has_deferred_removals = true,
+            (REMOVED, _) => policy.is_removed = true,
+            (ERASED_AT, _) => policy.erased_at = Some(ErasureProto::from_record(value)?.at),
             (WEBHOOK, _) => {
                 let stored = WebhookProto::from_record(value)?;
                 let secret = keys.unwrap(&stored.secret).map_err(corrupt)?;
@@ -197,6 +208,8 @@ impl ProviderWrite {
             PolicyChange::Suspended(is) => (SUSPENDED, is.then(Vec::new)),
             PolicyChange::Erasing(is) => (ERASING, is.then(Vec::new)),
             PolicyChange::DeferredRemovals(has) => (DEFERRED_REMOVALS, has.then(Vec::new)),
+            PolicyChange::Removed(is) => (REMOVED, is.then(Vec::new)),
+            PolicyChange::ErasedAt(at) => (ERASED_AT, Some(ErasureProto { at }.to_record())),
             PolicyChange::Quota(quota, max) => {
                 (quota.name(), max.map(|max| QuotaProto { max }.to_record()))
             }
@@ -270,10 +283,10 @@ impl ProviderWrite {
     }
 }
 
-/// Whether the record with this name is deleted with `host`. The marks of unfinished work outlive their host.
+/// Whether the record with this name is deleted with `host`. The marks of its removal and erasure outlive it.
 pub(super) fn ends_with_host(name: &str, host: &str) -> bool {
     split(name).is_some_and(|[_, owner, last]| {
-        owner == host && ![ERASING, DEFERRED_REMOVALS].contains(&last)
+        owner == host && ![ERASING, DEFERRED_REMOVALS, REMOVED, ERASED_AT].contains(&last)
     })
 }
 
