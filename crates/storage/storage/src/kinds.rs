@@ -36,6 +36,7 @@ pub const ALL: &[&str] = &[
     "muc.affiliation",
     "muc.follower",
     "muc.hat",
+    "muc.notified",
     "muc.occupant",
     "muc.occupied",
     "muc.room",
