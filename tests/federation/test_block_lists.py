@@ -15,6 +15,7 @@ from stage import LOOPBACK, PATIENCE, Rookery, Wire, begin
 OURS, SERVICE = "capulet.example", "pubsub.montague.example"
 ROMEO, TYBALT = "romeo@montague.example", "tybalt@montague.example"
 REFUSED = "policy-violation"
+ADMINISTRATOR = f'[admin]\naccounts = ["juliet@{OURS}"]\n'
 
 
 def table(source: str, value: object, more: str = "") -> str:
@@ -111,7 +112,7 @@ class OnThreeNodes(Meeting):
         montague.set_up(authority, ["romeo", "tybalt"])
         romeo = await self.person("romeo", montague)
         await create_list(romeo, "spam", "a.example")
-        lists = table("node", f"{SERVICE}/spam") + table("node", f"pubsub.{OURS}/own")
+        lists = table("node", f"{SERVICE}/spam") + table("node", f"pubsub.{OURS}/own") + ADMINISTRATOR
         for node in nodes:
             settings = f"{LOOPBACK}\n[shutdown]\ngrace_seconds = 0\n{lists}"
             await asyncio.to_thread(node.set_up, [names.address], authority, [], settings)
@@ -147,7 +148,7 @@ class WithoutFederation(Meeting):
         node = Rookery(OURS, path)
         self.addCleanup(node.kill)
         node.config.write_text(f'[[host]]\nname = "{OURS}"\n[auth]\niterations = 4096\n')
-        configure(node, table("node", f"pubsub.{OURS}/own") + table("node", f"{SERVICE}/spam"))
+        configure(node, table("node", f"pubsub.{OURS}/own") + table("node", f"{SERVICE}/spam") + ADMINISTRATOR)
         node.add_accounts([f"juliet@{OURS}"])
         node.start()
         self.assertIn("federation is off", node.output())

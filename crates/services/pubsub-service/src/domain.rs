@@ -117,9 +117,16 @@ impl LoadedPubsubDomain {
         Ok(match (payload.name(), payload.namespace()) {
             ("pubsub", PUBSUB) => {
                 let request = ParsedPubsubRequest::parse(is_get, payload)?;
-                self.with_engine(from, |service, requester| {
+                let action = self.with_engine(from, |service, requester| {
                     service.handle(request, requester)
-                })?
+                })?;
+                if let PubsubAction::Change(change) = &action
+                    && self.nodes.get(change.name()).is_none()
+                    && (self.shared).is_reserved(self.handle.entity(), change.name(), from)
+                {
+                    return Err(Condition::Forbidden.into());
+                }
+                action
             }
             ("pubsub", OWNER) => {
                 let request = ParsedPubsubOwnerRequest::parse(is_get, payload)?;

@@ -52,7 +52,17 @@ pub struct PubsubService {
     shared: Arc<PubsubSharedState>,
 }
 
+/// Nodes that only administrators may create, because the server trusts their items.
+#[derive(Debug, Default)]
+pub struct ReservedNodes {
+    /// The service and the name of each node.
+    pub nodes: Vec<(Jid, String)>,
+    /// The accounts that may create them.
+    pub creators: Vec<BareJid>,
+}
+
 struct PubsubSharedState {
+    reserved: ReloadableSettings<ReservedNodes>,
     domains: DomainSet,
     hosts: DomainSet,
     creator_components: Vec<String>,
@@ -86,6 +96,13 @@ impl PubsubSharedState {
             nodes: config.max_nodes,
             affiliates_or_subscribers: MAX_ADDRESSES,
         }
+    }
+
+    /// Whether this node is reserved for others than `user`.
+    fn is_reserved(&self, service: &BareJid, name: &str, user: &Jid) -> bool {
+        let reserved = self.reserved.get();
+        (reserved.nodes.iter()).any(|it| it.0.bare_str() == service.as_str() && it.1 == name)
+            && !reserved.creators.contains(&user.bare())
     }
 
     /// Whether the user may create a node at the domain `service`.
@@ -143,6 +160,7 @@ impl PubsubService {
                 creator_components,
                 suspended,
                 config: ReloadableSettings::new(config),
+                reserved: ReloadableSettings::default(),
                 clock,
                 failed: registry.counter(
                     "pubsub_failed_requests_total",
@@ -151,6 +169,11 @@ impl PubsubService {
                 running: OnceLock::new(),
             }),
         }
+    }
+
+    /// Replaces the reserved nodes.
+    pub fn reserve(&self, nodes: ReservedNodes) {
+        self.shared.reserved.set(nodes);
     }
 
     /// Applies reloaded settings, except the domains.

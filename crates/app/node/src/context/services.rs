@@ -138,6 +138,7 @@ impl NodeContext {
             rooms.configure(config.muc.clone());
             rooms.set_administrators(config.admin.parse_accounts().unwrap_or_default());
             pubsub.configure(config.pubsub.clone());
+            pubsub.reserve(pubsub::block_list_nodes(config));
             relay.configure(config.listener.relay.clone());
         });
         relay::open(self, Arc::new(router.clone()))?;

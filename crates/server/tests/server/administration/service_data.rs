@@ -237,3 +237,21 @@ async fn only_rooms_and_services_are_addressed_even_after_their_host_is_removed(
         assert_eq!(is_listed, jid == "alice@localhost", "{jid}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_administrator_creates_the_node_of_a_block_list() {
+    let mut options = options();
+    options.extra += "[[abuse.block_list]]\nnode = 'pubsub.localhost/blocked'\n";
+    let server = Server::start(options).await.unwrap();
+    for (user, node, outcome) in [
+        ("alice", "blocked", "<forbidden"),
+        ("alice", "other", "type='result'"),
+        ("carol", "blocked", "type='result'"),
+    ] {
+        let mut client = online(&server, user, node).await;
+        let item = publish(NEWS, node, "spam.example");
+        client.send(item).await.unwrap();
+        let answer = expect(&mut client, "id='p'").await;
+        assert!(answer.contains(outcome), "{answer}");
+    }
+}
