@@ -16,7 +16,7 @@ use crate::{
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct AbuseConfig {
-    /// `public` turns on the defences that a service with open registration needs. By default all are off.
+    /// `public` adds the defences that a service with open registration needs, and that also restrict honest users.
     pub preset: Option<Preset>,
     /// Bare JIDs and domains, such as those of bots, that have no limits and are strangers to nobody.
     pub exempt: Option<Vec<String>>,
@@ -57,7 +57,7 @@ pub struct HostAbuseConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Preset {
-    /// Every defence is off.
+    /// Only the defences that do not restrict honest users.
     #[default]
     None,
     /// The values for a public service.

@@ -10,8 +10,8 @@ use crate::InvalidSetting;
 settings! {
     /// The reports that `rookery abuse` and the console show.
     DeskConfig => DeskRules {
-        /// Days to keep a report and its copy of the reported message. 0 keeps none. Public: 30.
-        report_days: u32 = 0, public 30;
+        /// Days to keep a report and its copy of the reported message. 0 keeps none. By default 30.
+        report_days: u32 = 30, public 30;
     }
 }
 

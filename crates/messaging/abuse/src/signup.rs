@@ -14,14 +14,14 @@ settings! {
         name_pattern: String = String::new(), public String::new();
         /// The advice that a user gets if the name does not match `name_pattern`. By default, the pattern is shown.
         name_hint: String = String::new(), public String::new();
-        /// Maximum characters in a username. 0 is no limit. Public: 64.
-        max_name_length: u32 = 0, public 64;
-        /// Whether to refuse a username that mixes scripts, or looks like a reserved or taken one. Public: `true`.
-        refuse_lookalikes: bool = false, public true;
+        /// Maximum characters in a username. 0 is no limit. By default 64.
+        max_name_length: u32 = 64, public 64;
+        /// Whether to refuse a username that mixes scripts, or looks like a reserved or taken one. By default `true`.
+        refuse_lookalikes: bool = true, public true;
         /// Minimum characters in a password that a user chooses. Above 0, it must also differ from the username. Public: 8.
         min_password_length: u32 = 0, public 8;
-        /// Whether `features.registration.accounts_per_address` counts across nodes, and includes the accounts that users
-        /// invite. Public: `true`.
+        /// Whether `features.registration.accounts_per_address` includes the accounts that users invite, and counts
+        /// across nodes even above 1,000. Public: `true`.
         shared_limit: bool = false, public true;
         /// Whether users' invitations have a page on the HTTP listener. Public: `true`.
         invitation_page: bool = false, public true;

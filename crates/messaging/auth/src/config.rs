@@ -36,8 +36,8 @@ pub struct AuthConfig {
     pub hashers: usize,
     /// Maximum number of logins queued for password hashing. Further ones get a temporary failure.
     pub hasher_queue: usize,
-    /// Whether the name of a deleted account stays reserved, so that nobody can take it and receive the former user's
-    /// messages. `rookery name release` frees a name.
+    /// Whether deleting an account reserves its name, so that not even an operator or a directory can use it again.
+    /// `rookery name release` frees a name.
     pub reserve_deleted_names: bool,
     /// FAST login tokens.
     pub fast: FastConfig,
@@ -98,6 +98,11 @@ pub struct HostAuthConfig {
     /// weaker mechanism, because many clients try only the strongest on offer. Raise it again once
     /// the clients have upgraded those keys (XEP-0480).
     pub strongest_scram: MaxScramMechanism,
+    /// Whether users may register the name of a deleted account. They then get what its former contacts still send.
+    pub reuse_deleted_names: bool,
+    /// When the domain was last erased, in Unix milliseconds. This comes from the store, not from the file.
+    #[serde(skip)]
+    pub erased_at: Option<u64>,
     /// Whether all logins are refused. This comes from the store, not from the file.
     #[serde(skip)]
     pub is_suspended: bool,
@@ -242,6 +247,8 @@ impl Default for HostAuthConfig {
             login_tokens: None,
             channel_binding: true,
             strongest_scram: MaxScramMechanism::Sha512,
+            reuse_deleted_names: false,
+            erased_at: None,
             is_suspended: false,
         }
     }

@@ -2,6 +2,10 @@
 //!
 //! They are stored under the host's own JID, so backups and copies of the store include them.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use prost::Message;
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
@@ -17,8 +21,13 @@ use crate::status::StatusChange;
 /// The kind of the records of reserved names. A record is named after the localpart.
 pub(crate) const RESERVED_NAME: &str = "host.reserved_name";
 pub(crate) const MESSAGE: &str = "host.message";
-/// No name is reserved once the host's records have this size, which is about 700,000 names.
+/// Maximum size of a host's reservations, which is about 700,000 names.
 const MAX_BYTES: u64 = 16 << 20;
+/// How long a kind of record counts as full without being measured again.
+const FULL_MILLIS: u64 = 60_000;
+
+/// When each host's kind of record was found to be full.
+pub(crate) type FullKinds = Arc<Mutex<HashMap<(BareJid, &'static str), u64>>>;
 
 /// Reads and writes the records of one host.
 #[derive(Debug)]
@@ -84,23 +93,6 @@ impl AccountManager {
             .write(&*self.store, account)
             .await
     }
-
-    /// Reserves the name of an existing account. A full list does not keep a user from erasing their data.
-    pub(crate) async fn reserve_before_deletion(
-        &self,
-        account: &BareJid,
-    ) -> Result<(), AccountError> {
-        if self.store.credentials(account).await?.is_none() {
-            return Ok(());
-        }
-        match self.host_records(account.domain()).reserve(account).await {
-            Err(error @ AccountError::HostFull(_)) => {
-                tracing::warn!(%account, %error, "the name of a deleted account is not reserved");
-                Ok(())
-            }
-            other => other,
-        }
-    }
 }
 
 impl HostRecords<'_> {
@@ -110,16 +102,16 @@ impl HostRecords<'_> {
             since: self.now(),
             until: None,
         };
-        self.write(
-            vec![put(RESERVED_NAME, localpart(account), &reservation)],
-            MAX_BYTES,
-        )
-        .await
+        let write = put(RESERVED_NAME, localpart(account), &reservation);
+        let is_stored = self.write_bounded(RESERVED_NAME, vec![write], MAX_BYTES);
+        (is_stored.await?.then_some(())).ok_or(HostLimit::ReservedNames.into())
     }
 
-    /// Ends the reservation of a name, if it has one.
-    pub async fn release(&self, account: &BareJid) -> Result<(), StoreError> {
-        self.remove(RESERVED_NAME, localpart(account)).await
+    /// Lets users take a reserved or deleted name. Returns false if it is neither.
+    pub async fn release(&self, account: &BareJid) -> Result<bool, AccountError> {
+        let was_reserved = self.reservation(account).await?.is_some();
+        self.remove(RESERVED_NAME, localpart(account)).await?;
+        Ok(self.release_deleted(account).await? || was_reserved)
     }
 
     /// Lists the reserved localparts in order.
@@ -203,6 +195,36 @@ impl HostRecords<'_> {
         }
     }
 
+    /// Like [`Self::write`], but returns false if the host's records of this kind already have `max_bytes`.
+    pub(crate) async fn write_bounded(
+        &self,
+        kind: &'static str,
+        writes: Vec<AccountRecordWrite>,
+        max_bytes: u64,
+    ) -> Result<bool, AccountError> {
+        match self.write(writes.clone(), max_bytes).await {
+            Err(AccountError::HostFull(_)) => {}
+            result => return result.map(|()| true),
+        }
+        // The store's quota counts all kinds, of which the tombstones only grow.
+        let (full, key) = (&self.accounts.full_kinds, (self.host.clone(), kind));
+        full.lock().retain(|_, at| self.now() < *at + FULL_MILLIS);
+        if full.lock().contains_key(&key) {
+            return Ok(false);
+        }
+        let stored = self
+            .accounts
+            .store
+            .read_data(&self.host, kind, None)
+            .await?;
+        let sizes = stored.iter().map(|it| it.name.len() + it.value.len());
+        if sizes.sum::<usize>() as u64 >= max_bytes {
+            full.lock().insert(key, self.now());
+            return Ok(false);
+        }
+        self.write(writes, u64::MAX).await.map(|()| true)
+    }
+
     pub(crate) async fn remove(&self, kind: &'static str, name: &str) -> Result<(), StoreError> {
         self.update(vec![removal(kind, name)], u64::MAX)
             .await
@@ -258,6 +280,6 @@ pub(crate) fn removal(kind: &'static str, name: &str) -> AccountRecordWrite {
     AccountRecordWrite::Remove { kind, name }
 }
 
-fn localpart(account: &BareJid) -> &str {
+pub(crate) fn localpart(account: &BareJid) -> &str {
     account.local().unwrap_or_default()
 }

@@ -9,7 +9,7 @@ use rookery_storage::{
 use sha2::{Digest, Sha256};
 
 use crate::account_error::{AccountError, HostLimit};
-use crate::accounts::AccountManager;
+use crate::accounts::{AccountManager, Claimant};
 use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, removal};
 
 /// The kind of a host's invitations. A record is named after the hash of its token.
@@ -69,7 +69,9 @@ impl HostRecords<'_> {
         self.accounts
             .check_is_local(account.unwrap_or(&self.host))?;
         if let Some(account) = account {
-            self.accounts.prepare_name(account, true).await?;
+            self.accounts
+                .prepare_name(account, Claimant::Invitee)
+                .await?;
         }
         let name = account.and_then(BareJid::local).map(str::to_owned);
         self.make_room(name.as_deref()).await?;
@@ -152,7 +154,8 @@ impl HostRecords<'_> {
         if account.domain() != self.host.domain() || name.is_some() && name != account.local() {
             return Err(AccountError::InvalidLink);
         }
-        self.accounts.prepare_name(&account, name.is_some()).await?;
+        let claimant = name.map_or(Claimant::User, |_| Claimant::Invitee);
+        self.accounts.prepare_name(&account, claimant).await?;
         let credentials = self.accounts.hash(password).await?;
         let marker = self.claim(invitation).await?;
         let created = self.accounts.insert(account, credentials).await;

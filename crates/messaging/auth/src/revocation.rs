@@ -167,11 +167,14 @@ impl AccountManager {
             kind: CLIENT_RECORD_KIND,
         };
         let revocation = new_revocation(self.clock.unix_millis())?;
-        let mut writes = vec![clients];
-        if self.directory_name(account).is_some() {
-            writes.push(StatusChange::LoggedOut(revocation.at).into_write());
+        if self.directory_name(account).is_none() {
+            return self.revoke(account, revocation, vec![clients]).await;
         }
-        self.revoke(account, revocation, writes).await
+        let cutoff = self.status(account).await?.cutoff_after(revocation.at);
+        let writes = vec![clients, StatusChange::TokenCutoff(cutoff).into_write()];
+        self.revoke(account, revocation, writes).await?;
+        self.await_cutoff(account, cutoff).await;
+        Ok(())
     }
 
     /// Gives a new account a version that no earlier account of this name had.

@@ -183,9 +183,13 @@ impl Authenticator {
         let Some(wishes) = login.sasl2_options() else {
             return Ok(SaslStepOutcome::Success(success));
         };
-        // A FAST token would outlast the revocation of a login token.
-        let token = requested_token_mechanism(login)
-            .filter(|_| success.mechanism != SaslMechanism::XOAuth2);
+        // A FAST token would outlast the revocation of a login token or a certificate.
+        let token = requested_token_mechanism(login).filter(|_| {
+            !matches!(
+                success.mechanism,
+                SaslMechanism::XOAuth2 | SaslMechanism::External
+            )
+        });
         let arrival = LoginWithoutFastToken {
             account: &success.account,
             access: &login.claimed().status.access,

@@ -11,7 +11,7 @@ use rookery_storage::{
     StoreError, WriteFencingToken,
 };
 
-use crate::directory::DirectoryLink;
+use crate::directory::{DirectoryLink, TokenCutoff};
 use crate::host_records::{HostMessageKind, put, removal};
 use crate::origin::{ADDRESS, CREATED, INVITER, OriginRecord, time_term};
 use crate::signup::lookalikes;
@@ -54,8 +54,8 @@ pub struct AccountStatus {
     pub is_welcomed: bool,
     /// The directory's last answer, for an external account.
     pub link: Option<DirectoryLink>,
-    /// When an operator last logged an external account out.
-    pub logged_out: Option<u64>,
+    /// Which of a directory's tokens a logout or an earlier deletion has ended.
+    pub token_cutoff: TokenCutoff,
 }
 
 /// A change to an account's status.
@@ -63,7 +63,7 @@ pub struct AccountStatus {
 pub(crate) enum StatusChange {
     Imported(u64),
     LoggedIn(u64),
-    LoggedOut(u64),
+    TokenCutoff(TokenCutoff),
     Used(u64),
     PasswordLock(u64),
     Ban(Option<AccountBan>),
@@ -103,7 +103,7 @@ impl AccountStatus {
                 LAST_LOGIN => status.last_login = time()?,
                 LAST_USE => status.last_use = time()?,
                 PASSWORD_LOCK => status.password_lock = time()?.filter(|it| now < *it),
-                LOGGED_OUT => status.logged_out = time()?,
+                LOGGED_OUT => status.token_cutoff = TokenCutoff::from_record(&record.value)?,
                 DirectoryLink::RECORD => {
                     status.link = Some(DirectoryLink::from_record(&record.value)?);
                 }
@@ -141,11 +141,11 @@ impl StatusChange {
         let (name, at) = match self {
             Self::Imported(at) => (IMPORTED, at),
             Self::LoggedIn(at) => (LAST_LOGIN, at),
-            Self::LoggedOut(at) => (LOGGED_OUT, at),
             Self::Used(at) => (LAST_USE, at),
             Self::PasswordLock(until) => (PASSWORD_LOCK, until),
             Self::Notified(HostMessageKind::Motd, at) => (MOTD, at),
             Self::Notified(HostMessageKind::Welcome, at) => (WELCOME, at),
+            Self::TokenCutoff(cutoff) => return put(KIND, LOGGED_OUT, &cutoff),
             Self::Ban(Some(ban)) => return put(KIND, BAN, &ban),
             Self::Ban(None) => return removal(KIND, BAN),
         };

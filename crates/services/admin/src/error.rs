@@ -35,6 +35,8 @@ pub enum ErrorCode {
     AccountNotFound,
     /// The domain is already a host or a service.
     HostExists,
+    /// The store has data of the domain. Repeat the request with `keep` or `erase`.
+    HostHasData,
     /// The host is not served here.
     HostNotFound,
     /// The host is suspended.

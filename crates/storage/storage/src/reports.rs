@@ -1,22 +1,27 @@
 //! Stored spam and abuse reports (XEP-0377), one for each pair of reporter and reported address.
 //!
-//! A user's report is a record of that user's account. Another server's report is a record of the reported account's host.
+//! A user's report is a record of that user's account, and moves to the host if the account cannot keep it. Another
+//! server's report is a record of the reported account's host.
 
 use prost::Message;
 use rookery_stanza::BareJid;
 
 use crate::record::VersionedRecord as _;
 use crate::{
-    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, SearchTerm,
-    StoreError, WriteFencingToken,
+    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, SearchTerm, StoreError,
+    WriteFencingToken,
 };
 
 /// The kind of the reports of local users.
 pub const USER_KIND: &str = "report";
 /// The kind of the reports of other servers.
 pub const SERVER_KIND: &str = "host.report";
-/// Both kinds of reports.
-pub const KINDS: [&str; 2] = [USER_KIND, SERVER_KIND];
+/// The kind of the reports of local users that have moved to their host.
+pub const MOVED_KIND: &str = "host.user_report";
+/// The kinds of reports in a host's own records.
+pub const HOST_KINDS: [&str; 2] = [SERVER_KIND, MOVED_KIND];
+/// All kinds of reports.
+pub const KINDS: [&str; 3] = [USER_KIND, SERVER_KIND, MOVED_KIND];
 
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
@@ -44,6 +49,9 @@ pub struct AbuseReport {
     /// The reported messages, oldest first.
     #[prost(message, repeated, tag = "7")]
     pub messages: Vec<MessageCopy>,
+    /// Whether the reporter's host keeps this report of a user.
+    #[prost(bool, tag = "8")]
+    pub is_moved: bool,
 }
 
 /// The text of a reported message.
@@ -70,10 +78,18 @@ impl AbuseReport {
         days == 0 || now.saturating_sub(self.time) >= u64::from(days) * DAY_MILLIS
     }
 
+    /// A user's report as the host keeps it.
+    #[must_use]
+    pub fn moved(mut self) -> Self {
+        self.is_moved = true;
+        self
+    }
+
     /// The account or host that has the record.
     pub fn owner(&self) -> BareJid {
-        match self.reported.split_once('@') {
-            Some((_, host)) if self.is_from_server() => BareJid::from_prepared(host),
+        match (self.reporter.split_once('@'), self.reported.split_once('@')) {
+            (None, Some((_, host))) => BareJid::from_prepared(host),
+            (Some((_, host)), _) if self.is_moved => BareJid::from_prepared(host),
             _ => BareJid::from_prepared(&self.reporter),
         }
     }
@@ -82,6 +98,9 @@ impl AbuseReport {
     pub fn key(&self) -> (&'static str, String) {
         if self.is_from_server() {
             (SERVER_KIND, format!("{} {}", self.reporter, self.reported))
+        } else if self.is_moved {
+            let parts = [&self.reporter, &self.sender, &self.reported];
+            (MOVED_KIND, parts.map(String::as_str).join(" "))
         } else {
             (USER_KIND, self.reported.clone())
         }
@@ -106,7 +125,13 @@ impl AbuseReport {
 
     /// Erases the report from the store.
     pub async fn erase(&self, store: &dyn AccountDataStore) -> Result<(), StoreError> {
-        remove(store, self.owner(), self.removal()).await.map(drop)
+        let update = AccountRecordUpdate {
+            account: self.owner(),
+            writes: vec![self.removal()],
+            limit: u64::MAX,
+        };
+        let updated = store.update_data(update, WriteFencingToken::NONE);
+        updated.await.map(drop)
     }
 }
 
@@ -116,33 +141,4 @@ pub fn sender_term(sender: &str) -> SearchTerm {
         field: "sender",
         text: format!("{sender}\t"),
     }
-}
-
-/// Erases the reports about an account at these hosts.
-pub async fn erase_about(
-    store: &dyn AccountDataStore,
-    hosts: &[String],
-    account: &BareJid,
-) -> Result<(), StoreError> {
-    for kind in KINDS {
-        let terms = vec![sender_term(account.as_str())];
-        for (owner, record) in store.find_in_domains(hosts, kind, terms).await? {
-            let name = record.name;
-            remove(store, owner, AccountRecordWrite::Remove { kind, name }).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn remove(
-    store: &dyn AccountDataStore,
-    account: BareJid,
-    removal: AccountRecordWrite,
-) -> Result<RecordUpdateOutcome, StoreError> {
-    let update = AccountRecordUpdate {
-        account,
-        writes: vec![removal],
-        limit: u64::MAX,
-    };
-    store.update_data(update, WriteFencingToken::NONE).await
 }

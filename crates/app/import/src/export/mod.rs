@@ -190,6 +190,7 @@ fn count_omitted(entity: &AccountBackup, report: &mut Report) {
             "client" => "known clients with their login tokens",
             // The record without a name is the groups' revision.
             "host.group" if !backup.record.name.is_empty() => "shared roster groups",
+            "host.deleted_name" => "names of deleted accounts",
             "host.invitation" | "invitation" => "invitations",
             "host.message" => "messages of the day and welcome messages",
             "host.reserved_name" => "reserved names",

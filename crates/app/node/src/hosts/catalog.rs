@@ -137,6 +137,10 @@ impl HostCatalog {
         }
         entries.retain(|_, entry| entry.options.remove("").is_some());
         let mut provider = ProviderSettings::decode(&of_provider, &self.wrapping);
+        // The mark precedes a removal, and adding the host again needs a choice about its data.
+        for (host, policy) in &mut provider.policies {
+            policy.is_removed &= !entries.contains_key(host);
+        }
         let rewrapped = std::mem::take(&mut provider.rewrapped);
         if rewrap && !rewrapped.is_empty() {
             self.update(set_provider_records(rewrapped)).await?;

@@ -110,6 +110,11 @@ impl ServedHosts {
         let auth = normalized_hosts(config).map(|(jid, host)| {
             let mut auth = host.auth.clone();
             auth.is_suspended = self.closed.contains(jid.as_str());
+            let policy = policies.get(jid.as_str());
+            auth.erased_at = policy.and_then(|it| it.erased_at);
+            if policy.is_some_and(|it| it.is_removed) {
+                tracing::error!(host = %jid, "a host of the configuration file is suspended, because it has the data of a removed host: `rookery host resume` serves that data");
+            }
             auth.login_tokens = Some(has_login_tokens(config, &auth));
             (jid.to_string(), auth)
         });

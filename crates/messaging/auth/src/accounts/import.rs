@@ -8,7 +8,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::ScramCredentials;
 use zeroize::Zeroizing;
 
-use super::{AccountManager, creation_result, credentials};
+use super::{AccountManager, Claimant, creation_result, credentials};
 use crate::account_error::AccountError;
 use crate::stored_keys;
 
@@ -60,7 +60,7 @@ impl AccountManager {
         let checks =
             stream::iter(self.hash_all(addressed).await).map(|(address, credentials)| async move {
                 let (account, credentials) = (address?, credentials?);
-                self.prepare_name(&account, false)
+                self.prepare_name(&account, Claimant::Operator)
                     .await
                     .map(|()| (account, credentials))
             });

@@ -1,8 +1,10 @@
 //! Account management: creation, bans and removal.
 
+pub(crate) mod deleted;
 mod import;
 mod names;
 mod quota;
+mod reports;
 mod unserved;
 
 use std::collections::{BTreeSet, HashMap};
@@ -25,7 +27,9 @@ use crate::account_error::AccountError;
 use crate::clients::ClientRegistry;
 use crate::directory::Directories;
 use crate::hashing::PasswordHashingPool;
+use crate::host_records::FullKinds;
 use crate::password::{ScramSalts, derive};
+use crate::revocation::new_revocation;
 use crate::status::{AccountStatus, StatusChange};
 use crate::{AccountBan, ChangeNotifier, HostAuthConfig, WithheldScram};
 pub use import::NewAccount;
@@ -56,6 +60,7 @@ pub struct AccountManager {
     quotas: AccountQuotas,
     pub(crate) clock: Clock,
     reserves_deleted_names: bool,
+    pub(crate) full_kinds: FullKinds,
     administrators: ReloadableSettings<Vec<BareJid>>,
 }
 
@@ -67,6 +72,17 @@ pub struct AccountReferenceLocations {
     /// The kinds of store record that may refer to a removed account. The store is searched for
     /// them with [`removal::account_search_term`].
     pub kinds: &'static [&'static str],
+}
+
+/// Who wants a name for a new account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claimant {
+    /// An operator or a directory, which may reuse the name of a deleted account.
+    Operator,
+    /// A user who registers.
+    User,
+    /// A user whose invitation holds the name.
+    Invitee,
 }
 
 // === impl AccountManager ===
@@ -115,6 +131,7 @@ impl AccountManager {
             quotas: AccountQuotas::default(),
             clock: Clock::system(),
             reserves_deleted_names: config.reserve_deleted_names,
+            full_kinds: FullKinds::default(),
             administrators: ReloadableSettings::default(),
         }
     }
@@ -213,11 +230,20 @@ impl AccountManager {
         self.clients.as_ref()
     }
 
-    /// Creates an account.
+    /// Creates an account for an operator.
     pub async fn create(&self, jid: &str, password: String) -> Result<BareJid, AccountError> {
+        self.create_for(Claimant::Operator, jid, password).await
+    }
+
+    pub(crate) async fn create_for(
+        &self,
+        claimant: Claimant,
+        jid: &str,
+        password: String,
+    ) -> Result<BareJid, AccountError> {
         let account = self.parse_account_jid(jid)?;
         let credentials = self.hash(password).await?;
-        self.prepare_name(&account, false).await?;
+        self.prepare_name(&account, claimant).await?;
         self.insert(account, credentials).await
     }
 
@@ -269,16 +295,28 @@ impl AccountManager {
             .map(|()| self.hooks.report(event))
     }
 
-    /// Removes an account and all its data.
+    /// Removes an account and all its data. The host keeps its tombstone and its abuse reports.
     ///
     /// First stores a "contact removed" record for each of its contacts, which makes them drop their subscriptions. So
     /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
         self.check_deletable(&account).await?;
-        if self.reserves_deleted_names {
-            self.reserve_before_deletion(&account).await?;
-        }
+        let status = match self.status(&account).await {
+            Err(StoreError::Corrupt(_)) => AccountStatus::default(),
+            status => status?,
+        };
+        let cutoff = status.cutoff_after(self.clock.unix_millis());
+        let reports = self.reports_of(&account).await?;
+        let leave_records = || async {
+            let records = self.host_records(account.domain());
+            let tombstone = self.tombstone_writes(&account, cutoff);
+            records.write(tombstone, u64::MAX).await?;
+            records.keep_reports_of_deleted(&reports).await
+        };
+        // A full store must still allow the deletion, so a failed write is repeated when that has freed space.
+        let is_account = self.store.credentials(&account).await?.is_some();
+        let is_write_pending = is_account && leave_records().await.is_err();
         if self.hosts.contains(account.domain())
             && let Some(contacts) = self.roster_contacts(&account).await?
         {
@@ -296,17 +334,27 @@ impl AccountManager {
             self.notifier.reload_groups(account.domain()).await;
         }
         if let Some(belongings) = &self.external_data {
-            // Ends the uploads in progress. A store that is too full for this write must still allow the deletion.
-            drop(self.log_out(&account).await);
+            // Ends the uploads in progress, unless the store is full.
+            let revocation = new_revocation(self.clock.unix_millis())?;
+            drop(self.revoke(&account, revocation, Vec::new()).await);
             belongings.remove_account_data(&account).await?;
         }
-        rookery_storage::reports::erase_about(&*self.store, &self.hosts.to_vec(), &account).await?;
         let existed = self.store.delete_account(&account).await?;
         if existed {
             self.hooks
                 .report(HookEvent::AccountDeleted(account.clone()));
         }
         self.erase_messages(&account).await?;
+        if is_write_pending {
+            leave_records().await.map_err(|error| {
+                StoreError::Unavailable(format!(
+                    "{account} is deleted, but its name is free: run `rookery name reserve` ({error})"
+                ))
+            })?;
+        }
+        if existed && is_open() {
+            self.await_cutoff(&account, cutoff).await;
+        }
         require_account_existed(existed).map(|()| account)
     }
 
@@ -399,13 +447,13 @@ impl AccountManager {
     }
 
     /// Checks that a name is free, and erases the messages that the interrupted deletion of an earlier account left
-    /// behind. `is_invited` is true if an invitation holds the name for this caller.
+    /// behind.
     ///
     /// Must run before the new account is created. Afterwards it could erase messages that the new account received.
     pub(crate) async fn prepare_name(
         &self,
         account: &BareJid,
-        is_invited: bool,
+        claimant: Claimant,
     ) -> Result<(), AccountError> {
         self.check_is_local(account)?;
         // A new `straße` would lock out the imported `strasse`, whose user types that name.
@@ -414,14 +462,14 @@ impl AccountManager {
         {
             return Err(AccountError::Exists);
         }
-        self.clear_name(account, is_invited).await
+        self.clear_name(account, claimant).await
     }
 
     /// Like [`Self::prepare_name`], but also for an external account.
     pub(crate) async fn clear_name(
         &self,
         account: &BareJid,
-        is_invited: bool,
+        claimant: Claimant,
     ) -> Result<(), AccountError> {
         if self.store.account_exists(account).await? {
             return Err(AccountError::Exists);
@@ -430,7 +478,10 @@ impl AccountManager {
             .host_records(account.domain())
             .reservation(account)
             .await?;
-        if reservation.is_some_and(|it| !is_invited || it.until.is_none()) {
+        // A deletion writes the tombstone first, so this read must follow that of the account.
+        if reservation.is_some_and(|it| claimant != Claimant::Invitee || it.until.is_none())
+            || claimant != Claimant::Operator && self.is_name_retired(account).await?
+        {
             return Err(AccountError::Reserved);
         }
         Ok(self.erase_messages(account).await?)

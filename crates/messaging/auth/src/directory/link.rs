@@ -11,6 +11,7 @@ use super::{
     Directory, DirectoryError, DirectoryLink, DirectoryUser, IdSource, Purpose, Refusal,
     RevocationCause, Steps, Verdict,
 };
+use crate::accounts::Claimant;
 use crate::clients::CLIENT_RECORD_KIND;
 use crate::host_records::put;
 use crate::password::{UNUSABLE_KEY, unusable_keys};
@@ -127,15 +128,17 @@ impl AccountManager {
             let revocation = new_revocation(self.clock.unix_millis())?;
             let status = self.status(account).await?;
             let link = status.hand_over(directory.name(), &user)?;
+            let cutoff = status.cutoff_after(revocation.at);
             // Without the former owner's token id, only their age tells that owner's tokens.
             if !link.knows_token_ids()
                 && status
                     .link
                     .is_none_or(|it| !it.ids.is_empty() || it.id.is_empty())
             {
-                StatusChange::LoggedOut(revocation.at)
+                StatusChange::TokenCutoff(cutoff)
                     .write(&*self.store, account.clone())
                     .await?;
+                self.await_cutoff(account, cutoff).await;
             }
             return self.revoke_with(account, revocation, &link).await;
         }
@@ -187,14 +190,25 @@ impl AccountManager {
             if user.is_name_doubtful {
                 return Err(Refusal::DoubtfulName.into());
             }
+            let mut former = AccountStatus::default();
+            self.inherit_token_cutoff(account, &mut former).await?;
+            if former.is_token_revoked(user) {
+                return Err(Refusal::ExpiredToken.into());
+            }
             match Box::pin(self.create_external(account)).await {
                 Ok(()) | Err(AccountError::Exists) => {}
                 Err(error) => return Err(error),
             }
             stored = self.store.read_data_and_credentials(account, KIND).await?;
         }
-        let status = AccountStatus::from_records(&stored.0, now)?;
+        let mut status = AccountStatus::from_records(&stored.0, now)?;
         let keys = stored.1.ok_or(AccountError::NoSuchAccount)?;
+        // The account gets its own copy before its first owner, so that later logins need not read the tombstone.
+        if self.inherit_token_cutoff(account, &mut status).await? {
+            StatusChange::TokenCutoff(status.token_cutoff)
+                .write(&*self.store, account.clone())
+                .await?;
+        }
         if status.is_token_revoked(user) {
             return Err(Refusal::ExpiredToken.into());
         }
@@ -240,7 +254,7 @@ impl AccountManager {
     async fn create_external(&self, account: &BareJid) -> Result<(), AccountError> {
         self.parse_account_jid(account.as_str())?;
         let salts = ScramSalts::random().map_err(AccountError::Randomness)?;
-        self.clear_name(account, false).await?;
+        self.clear_name(account, Claimant::Operator).await?;
         let keys = unusable_keys(self.iterations, &salts);
         self.insert_keys(account.clone(), keys).await.map(drop)
     }

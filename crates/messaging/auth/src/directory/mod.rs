@@ -3,6 +3,7 @@
 //! An *external* account is an ordinary stored account with a [`DirectoryLink`] instead of a usable password.
 
 mod claim;
+mod cutoff;
 mod link;
 mod login;
 mod owner;
@@ -21,6 +22,7 @@ use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::BareJid;
 use zeroize::Zeroizing;
 
+pub use cutoff::TokenCutoff;
 pub use owner::{DirectoryLink, RevocationCause};
 pub use sweep::SweepPosition;
 
@@ -133,6 +135,8 @@ pub struct DirectoryUser {
     pub email: String,
     /// When the presented token was issued, in Unix seconds.
     pub token_issued: Option<u64>,
+    /// When the presented token expires, in Unix seconds, if it does not say when it was issued.
+    pub undated_expiry: Option<u64>,
     /// When the source created the user, in Unix seconds.
     pub created: Option<u64>,
     /// The latest expiry of FAST tokens that come from this login, in Unix seconds.
@@ -226,6 +230,7 @@ impl DirectoryUser {
             name: String::new(),
             email: String::new(),
             token_issued: None,
+            undated_expiry: None,
             created: None,
             grants_until: None,
         }

@@ -59,6 +59,9 @@ pub struct DirectoryLink {
     /// Whether the owner has left since a source last showed an id. The name may have a new user then.
     #[prost(bool, tag = "14")]
     needs_id: bool,
+    /// The latest [`DirectoryUser::undated_expiry`] that has logged in.
+    #[prost(uint64, tag = "15")]
+    pub(super) undated_expiry: u64,
 }
 
 rookery_storage::protobuf_record!(DirectoryLink, "directory link");
@@ -191,6 +194,7 @@ impl DirectoryLink {
     fn learn_state(&mut self, user: &DirectoryUser, is_login: bool) {
         let is_ldap = user.ids.contains_key(&IdSource::Ldap);
         (self.is_disabled, self.left_at) = (false, None);
+        self.undated_expiry = self.undated_expiry.max(user.undated_expiry.unwrap_or(0));
         if !user.id.is_empty() {
             self.id.clone_from(&user.id);
         }
@@ -239,13 +243,6 @@ impl AccountStatus {
     /// Whether the account's grants were revoked because its owner is no longer an active user.
     pub fn is_disabled(&self) -> bool {
         self.link.as_ref().is_some_and(|it| it.is_disabled)
-    }
-
-    /// Whether the user's token is older than the last logout by an operator.
-    pub fn is_token_revoked(&self, user: &DirectoryUser) -> bool {
-        user.token_issued
-            .zip(self.logged_out)
-            .is_some_and(|(issued, at)| issued < at / 1000)
     }
 
     /// Checks that a user of `directory` owns the account, or may become its first owner. Returns the link to store.

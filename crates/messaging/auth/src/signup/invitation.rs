@@ -13,7 +13,7 @@ use rookery_storage::{
 use rookery_xml::Element;
 
 use crate::account_error::AccountError;
-use crate::accounts::AccountManager;
+use crate::accounts::{AccountManager, Claimant};
 use crate::grants::StoredInvitation;
 use crate::host_records::{HostRecords, put};
 use crate::links::AccountInvitation;
@@ -139,7 +139,9 @@ impl UserInvitation {
         let created = async {
             let stored = self.read_open(accounts).await?;
             let stored = stored.ok_or(AccountError::InvalidLink)?;
-            accounts.create(account.as_str(), password).await?;
+            accounts
+                .create_for(Claimant::User, account.as_str(), password)
+                .await?;
             if let Err(error) = self.mark_used(&*accounts.store, stored, &account).await {
                 tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must add them manually");
             }

@@ -9,13 +9,15 @@ use unicode_security::MixedScript as _;
 
 use super::SignupError;
 use crate::accounts::AccountManager;
+use crate::accounts::deleted::DELETED_NAME;
 use crate::origin::exact_term;
 
 /// The search field with the plain spelling of a name.
 const PLAIN_NAME: &str = "plain_name";
 
 impl AccountManager {
-    /// Refuses a name that mixes scripts, or looks like that of an account, an administrator or a reservation.
+    /// Refuses a name that mixes scripts, or looks like that of a present or deleted account, an administrator or a
+    /// reservation.
     pub(super) async fn check_lookalikes(
         &self,
         account: &BareJid,
@@ -34,10 +36,14 @@ impl AccountManager {
         {
             is_taken = is_taken
                 || self.store.account_exists(&twin).await?
+                || self.is_name_retired(&twin).await?
                 || self.host_records(host).reservation(&twin).await?.is_some();
         }
         let terms = vec![exact_term(PLAIN_NAME, &plain)];
-        let others = self.store.find_data(host, KIND, terms, 1).await?;
+        let mut others = self.store.find_data(host, KIND, terms.clone(), 1).await?;
+        if self.protects_deleted_names(host) {
+            others.extend(self.store.find_data(host, DELETED_NAME, terms, 1).await?);
+        }
         if is_taken || others.iter().any(|(other, _)| other != account) {
             return Err(BrokenSignupRule::Lookalike.into());
         }

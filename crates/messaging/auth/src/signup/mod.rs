@@ -16,7 +16,10 @@ use rookery_storage::StoreError;
 pub use self::invitation::{RegistrationInvitation, UserInvitation};
 pub use self::notices::{NewAccounts, SignupNotices};
 use crate::account_error::AccountError;
-use crate::accounts::AccountManager;
+use crate::accounts::{AccountManager, Claimant};
+
+/// Counting reads all of a network's tickets. A higher limit is meant for a tool, so by default each node counts alone.
+const MAX_SHARED_LIMIT: u32 = 1000;
 
 /// The settings that apply to a host's sign-ups.
 #[derive(Clone, Debug)]
@@ -81,9 +84,12 @@ impl AccountManager {
             return Err(SignupError::Limited);
         }
         let records = self.host_records(signup.account.domain());
-        // An administrator decides how many invitations to create, and may invite a whole office.
-        let is_counted =
-            rules.shared_limit && !matches!(invitation, Some(RegistrationInvitation::Host(_)));
+        let is_counted = match invitation {
+            None => rules.shared_limit || policy.accounts_per_address <= MAX_SHARED_LIMIT,
+            Some(RegistrationInvitation::User(_)) => rules.shared_limit,
+            // An administrator decides how many invitations to create, and may invite a whole office.
+            Some(RegistrationInvitation::Host(_)) => false,
+        };
         let ticket = if is_counted {
             let (key, limit) = (network_key(address), policy.accounts_per_address);
             let ticket = records.take_ticket(&key, limit, policy.window).await?;
@@ -146,7 +152,10 @@ impl AccountManager {
             Some(RegistrationInvitation::User(invitation)) => {
                 invitation.redeem(self, account, password).await
             }
-            None => self.create(account.as_str(), password).await,
+            None => {
+                self.create_for(Claimant::User, account.as_str(), password)
+                    .await
+            }
         }
     }
 }

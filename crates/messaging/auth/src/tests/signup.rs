@@ -18,9 +18,6 @@ fn public() -> SignupPolicy {
     SignupPolicy {
         rules: SignupRules {
             name_pattern: "[^!]+|other".to_owned(),
-            max_name_length: 64,
-            refuse_lookalikes: true,
-            shared_limit: true,
             address_days: 30,
             ..AbusePolicy::default().signup
         },
@@ -128,4 +125,38 @@ async fn an_address_is_erased_from_the_store_after_its_days() {
     assert_eq!(found.unwrap(), [jid("new")]);
     let left = store.read_data(&jid("old"), KIND, Some("address")).await;
     assert!(left.unwrap().is_empty() && store.account_exists(&jid("old")).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_deleted_name_and_its_lookalikes_are_refused_until_it_is_released() {
+    let accounts = accounts().1;
+    for (name, lookalike) in [("ace", "асе"), ("сор", "cop")] {
+        let account = jid(name);
+        accounts.create(account.as_str(), "x".into()).await.unwrap();
+        accounts.delete(account.as_str()).await.unwrap();
+        assert!(matches!(
+            sign_up(&accounts, name, "192.0.2.1").await,
+            Err(SignupError::Account(AccountError::Reserved))
+        ));
+        assert!(matches!(
+            sign_up(&accounts, lookalike, "192.0.2.1").await,
+            Err(SignupError::Rule(BrokenSignupRule::Lookalike))
+        ));
+        let records = accounts.host_records("localhost");
+        assert!(records.release(&account).await.unwrap());
+        sign_up(&accounts, lookalike, "192.0.2.1").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn tombstones_do_not_use_up_the_space_of_a_hosts_other_records() {
+    let accounts = accounts().1;
+    accounts.create("x@localhost", "x".into()).await.unwrap();
+    accounts.delete("x@localhost").await.unwrap();
+    let records = accounts.host_records("localhost");
+    for (name, has_room) in [("a", true), ("b", false), ("c", false)] {
+        let writes = vec![crate::imported::reservation_record(&jid(name), 1)];
+        let written = records.write_bounded("host.reserved_name", writes, 1);
+        assert_eq!(written.await.unwrap(), has_room);
+    }
 }

@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 use super::fixture::{TENANT, column, expect, online, options, request, run, try_run, until};
 use crate::all_data::fixture::ask;
 
-const KEEP: &str = "[abuse.desk]\nreport_days = 30\n";
 pub(super) const ROOM: &str = "hall@conference.localhost";
 pub(super) const GAJIM: &str = "<report xmlns='urn:xmpp:reporting:0'><spam/></report>";
 
-/// The usual options with stored reports, which Carol also gets as messages, and the accounts Mallory and Trudy.
+/// The usual options, with reports that Carol also gets as messages, and the accounts Mallory and Trudy.
 pub(super) fn desk_options() -> ServerOptions {
     let mut options = options();
-    options.extra += KEEP;
     options.extra += "[features.reports]\nforward_to = [\"carol@localhost\"]\n";
     (options.accounts).extend(["mallory", "trudy"].map(str::to_owned));
     options
@@ -240,6 +238,14 @@ async fn an_occupant_is_resolved_only_for_the_rooms_operator_and_only_to_the_rea
     );
     report(&mut bob, &guest, &naming(&spam)).await;
     assert_eq!(bodies(&server, &guest), json!([]));
+
+    // A report about the nickname's next user does not replace the first one.
+    report(&mut alice, &guest, GAJIM).await;
+    assert_eq!(bodies(&server, "mallory@localhost"), json!(["room spam"]));
+    assert_eq!(
+        bodies(&server, "trudy@localhost").as_array().unwrap().len(),
+        2
+    );
 }
 
 /// Makes the host `example.org` report an account of `localhost` as Prosody does, and waits until that is stored.
@@ -265,7 +271,7 @@ async fn stored(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_are_erased_with_either_account_and_when_they_expire() {
+async fn reports_outlive_both_accounts_until_they_expire() {
     let mut server = Server::start(desk_options()).await.unwrap();
     for jid in ["mallory@localhost", "mallory@localhost", "trudy@localhost"] {
         report_as_server(&server, jid).await;
@@ -283,6 +289,9 @@ async fn reports_are_erased_with_either_account_and_when_they_expire() {
     );
     let mut alice = online(&server, "alice", "pc").await;
     let mut bob = online(&server, "bob", "pc").await;
+    let mut mallory = online(&server, "mallory", "pc").await;
+    mallory.tell("alice@localhost", "a threat").await.unwrap();
+    expect(&mut alice, "a threat").await;
     report(&mut alice, "mallory@localhost", GAJIM).await;
     report(&mut alice, "mallory@localhost.example", GAJIM).await;
     report(&mut bob, "spam.example", GAJIM).await;
@@ -290,15 +299,30 @@ async fn reports_are_erased_with_either_account_and_when_they_expire() {
 
     run(&server, "user delete mallory@localhost");
     run(&server, "user delete bob@localhost");
+    run(&server, "user delete alice@localhost");
+    assert_eq!(stored(&server).await.len(), 5);
+    let shown = run(&server, "abuse show mallory@localhost");
     assert_eq!(
-        stored(&server).await,
-        ["example.org trudy@localhost", "mallory@localhost.example"]
+        column(&shown["reports"], "reporter"),
+        ["alice@localhost", "example.org"]
     );
+    assert_eq!(column(&shown["messages"], "body"), ["a threat", "attached"]);
+    assert_eq!(run(&server, "abuse dismiss spam.example")["dismissed"], 1);
+    run(&server, "user add dave@localhost --password other-word");
+    run(&server, "user delete dave@localhost");
+    report_as_server(&server, "dave@localhost").await;
+    assert_eq!(stored(&server).await.len(), 5);
+
+    // The reports are not about a later account of the name.
+    let ban = "abuse ban --reporters 2";
+    assert!(run(&server, ban).to_string().contains("mallory"));
+    run(&server, "user add mallory@localhost --password other-word");
+    assert!(!try_run(&server, ban).1.contains("mallory"));
 
     server.terminate().await.unwrap();
     let file = server.directory().join("rookery.toml");
     let settings = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, settings.replace(KEEP, "")).unwrap();
+    std::fs::write(&file, settings + "[abuse.desk]\nreport_days = 0\n").unwrap();
     server.restart().await.unwrap();
     for _ in 0..50 {
         if stored(&server).await.is_empty() {

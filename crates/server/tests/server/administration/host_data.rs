@@ -1,6 +1,6 @@
 //! Reserved names, messages of the day, posts to rooms and pubsub nodes.
 
-use rookery_testkit::{Client, Cluster, Server};
+use rookery_testkit::{Client, Cluster, Server, ServerOptions};
 use serde_json::json;
 
 use super::fixture::{column, expect, online, options, options_with, register, run, try_run};
@@ -76,6 +76,67 @@ async fn reserved_names_and_the_message_of_the_day_survive_a_restart() {
     }
     assert_eq!(run(&server, "check ready")["answer"], "passed");
     assert!(run(&server, "store schema")["sql"].is_string());
+}
+
+fn open_registration() -> ServerOptions {
+    let mut options = options_with("registration = true\ninvitations = true");
+    options.extra += "[features.registration]\naccounts_per_address = 100\n";
+    options
+}
+
+async fn only_operators_reuse_a_deleted_name([first, second, third]: [&Server; 3]) {
+    let mut bob = online(first, "bob", "pc").await;
+    let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
+    set(&mut bob, "localhost", remove).await;
+    run(second, "user delete alice@localhost");
+    let invitation = run(first, "invitation create localhost");
+    let uri = invitation["uri"].as_str().unwrap();
+    let token = uri.rsplit("preauth=").next();
+    for (name, token) in [("Bob", None), ("a1ice", None), ("alice", token)] {
+        let answer = register(third, name, token).await;
+        assert!(answer.contains("<conflict"), "{name}: {answer}");
+    }
+    assert_eq!(try_run(first, "invitation create bob@localhost").0, 3);
+    let deleted = run(first, "name list localhost --deleted");
+    assert_eq!(
+        column(&deleted["names"], "jid"),
+        ["alice@localhost", "bob@localhost"]
+    );
+
+    run(second, "user add alice@localhost --password other-word");
+    run(second, "name release bob@localhost");
+    assert_eq!(try_run(second, "name release bob@localhost").0, 3);
+    assert!(
+        register(third, "bob", token)
+            .await
+            .contains("type='result'")
+    );
+    run(first, "user delete bob@localhost");
+    assert!(register(third, "bob", None).await.contains("<conflict"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_cannot_take_a_deleted_name() {
+    let server = Server::start(open_registration()).await.unwrap();
+    only_operators_reuse_a_deleted_name([&server; 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn users_cannot_take_a_deleted_name_on_any_node() {
+    let cluster = Cluster::start(3, open_registration()).await.unwrap();
+    only_operators_reuse_a_deleted_name([0, 1, 2].map(|it| &cluster.nodes[it])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn an_address_has_one_limit_of_registrations_on_all_nodes() {
+    let options = options_with("registration = true");
+    let cluster = Cluster::start(2, options).await.unwrap();
+    for (number, name) in ["dave", "erin", "frank", "grace"].iter().enumerate() {
+        let answer = register(&cluster.nodes[number % 2], name, None).await;
+        assert_eq!(answer.contains("type='result'"), number < 3, "{answer}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

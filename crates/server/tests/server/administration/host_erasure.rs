@@ -85,12 +85,16 @@ fn rights_elsewhere(server: &Server) -> [bool; 2] {
     ]
 }
 
-/// Adds the host again, checks that it is empty also in the nodes' memory, and erases it.
 async fn assert_nothing_is_inherited(server: &Server) {
     assert_eq!(
         run(server, "host add shop.example"),
         json!({ "answer": "done" })
     );
+    assert_is_empty(server).await;
+}
+
+/// Checks that the host is empty also in the nodes' memory, and erases it.
+async fn assert_is_empty(server: &Server) {
     assert_eq!(rights_elsewhere(server), [false; 2]);
     assert_eq!(
         run(server, "invitation list shop.example")["invitations"],
@@ -214,6 +218,82 @@ async fn a_removed_host_is_erased_without_acting_in_its_name_in_a_cluster() {
     Box::pin(erase_removed([0, 1, 2].map(|it| &cluster.nodes[it]))).await;
 }
 
+async fn choose_for_earlier_data([first, second, third]: [&Server; 3]) {
+    prepare(first);
+    drop(fill(second).await);
+    run(first, "host remove shop.example --yes");
+    let (status, answer) = request(second, "admin", "add_host", &json!({ "host": HOST })).await;
+    assert_eq!((status, &answer["code"]), (409, &json!("host_has_data")));
+    for refused in [
+        "shop.example --keep --erase",
+        "shop.example --erase --options unknown=1",
+        "shop.example --erase --after erasing",
+        "conference.shop.example",
+        "pubsub.shop.example --erase",
+    ] {
+        assert_ne!(try_run(third, &format!("host add {refused}")).0, 0);
+    }
+    assert!(!run(first, "host list").to_string().contains(HOST));
+
+    run(third, "host add shop.example --keep");
+    assert_eq!(try_run(first, "host add shop.example --erase").0, 3);
+    drop(eve(first, &first.trust(&[]).unwrap()).await);
+    run(first, "host remove shop.example --yes");
+    let added = run(second, "host add shop.example --erase");
+    assert_eq!(added["erased_accounts"], 2);
+    assert_is_empty(third).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_domain_with_earlier_data_is_added_only_with_a_choice() {
+    let server = Server::start(options()).await.unwrap();
+    Box::pin(choose_for_earlier_data([&server; 3])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_domain_with_earlier_data_is_added_only_with_a_choice_in_a_cluster() {
+    let cluster = Cluster::start(3, options()).await.unwrap();
+    Box::pin(choose_for_earlier_data(
+        [0, 1, 2].map(|it| &cluster.nodes[it]),
+    ))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_one_kind_of_earlier_data_needs_a_choice() {
+    let mut server = Server::start(options()).await.unwrap();
+    for line in [
+        "group set shop.example staff",
+        "invitation create shop.example",
+        &format!("room create {DEN} --owner alice@localhost"),
+    ] {
+        run(&server, "host add shop.example --erase");
+        run(&server, line);
+        run(&server, "host remove shop.example");
+        assert_eq!(try_run(&server, "host add shop.example").0, 3, "{line}");
+    }
+
+    // A host that leaves the configuration file keeps its stored tokens.
+    let token = tokens::create(&server, "example.org");
+    server.terminate().await.unwrap();
+    let file = server.directory().join("rookery.toml");
+    let settings = fs::read_to_string(&file).unwrap();
+    fs::write(
+        &file,
+        settings.replace("[[host]]\nname = \"example.org\"\n", ""),
+    )
+    .unwrap();
+    server.restart().await.unwrap();
+    assert!(
+        try_run(&server, "host add example.org")
+            .2
+            .contains("stored tokens")
+    );
+    run(&server, "host add example.org --erase");
+    assert!(!tokens::works(&server, &token).await);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_deleted_after_its_host_loses_its_rights_when_the_file_serves_the_domain() {
     let server = Server::start(options()).await.unwrap();
@@ -230,9 +310,11 @@ async fn an_account_deleted_after_its_host_loses_its_rights_when_the_file_serves
     .unwrap();
     server.signal("HUP").unwrap();
     until(&server, "host search shop", |it| {
-        it["hosts"][0]["state"] == "active"
+        it["hosts"][0]["state"] == "suspended"
     })
     .await;
+    run(&server, "host resume shop.example");
+    assert_eq!(run(&server, "host show shop.example")["state"], "active");
     assert_eq!(rights_elsewhere(&server), [false; 2]);
     assert!(
         !try_run(&server, &format!("room show {DEN}"))
@@ -293,7 +375,7 @@ async fn an_erasure_hits_only_the_named_host_even_without_a_server() {
             "{host}"
         );
     }
-    run(&server, "host add shop.example");
+    run(&server, "host add shop.example --keep");
     server.terminate().await.unwrap();
     run(&server, ERASE);
     assert_eq!(

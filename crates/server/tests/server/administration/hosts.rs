@@ -152,11 +152,8 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     }
 
     // The data returns with the host, which now has the development certificate.
-    assert!(
-        run(second, "host add shop.example")
-            .to_string()
-            .contains("can now log in again")
-    );
+    assert_eq!(try_run(second, "host add shop.example").0, 3);
+    run(second, "host add shop.example --keep");
     drop(eve(first, &first.trust(&[]).unwrap()).await);
     let room = "room show den@conference.shop.example";
     assert_eq!(

@@ -32,14 +32,13 @@ fn now() -> u64 {
     Clock::system().unix_millis() / 1000
 }
 
-/// A valid token for Alice, with these claims added or replaced.
+/// A valid token for Alice, with these claims added, replaced or, if null, removed.
 fn jwt(changes: Value) -> String {
     let mut claims =
         json!({ "jid": "alice@localhost", "sub": "first", "iat": now(), "exp": now() + 3600 });
-    claims
-        .as_object_mut()
-        .unwrap()
-        .extend(changes.as_object().unwrap().clone());
+    let fields = claims.as_object_mut().unwrap();
+    fields.extend(changes.as_object().unwrap().clone());
+    fields.retain(|_, value| !value.is_null());
     let parts = [json!({ "alg": "HS256", "typ": "JWT" }), claims];
     let signed = parts
         .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
@@ -236,6 +235,57 @@ async fn a_fast_token_outlives_its_jwt_if_the_operator_allows_it() {
     let (server, _secret) = start("jwt.fast_outlives_token = true").await;
     let token = renewed_token_after_expiry(&server).await;
     fast(&server, "alice", &token).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_refuses_the_older_tokens_also_after_a_restore() {
+    let (mut server, _secret) = start("").await;
+    let tokens = || [jwt(json!({})), jwt(json!({ "iat": null }))];
+    let older = tokens();
+    for token in &older {
+        plain(&server, "alice", token).await.unwrap();
+    }
+    run(&server, "user delete alice@localhost");
+    let newer = tokens();
+    run(&server, "name release alice@localhost");
+    let backup = server.directory().join("backup").display().to_string();
+    run(&server, &format!("backup create | {backup}"));
+    server.terminate().await.unwrap();
+    fs::remove_dir_all(server.data()).unwrap();
+    run(&server, &format!("backup restore | {backup}"));
+    server.restart().await.unwrap();
+
+    for has_returned in [false, true] {
+        for token in &older {
+            assert_refused(plain(&server, "alice", token).await, "not-authorized");
+            let check = format!("auth check alice@localhost --password {token}");
+            assert_eq!(try_run(&server, &check).0, 3);
+        }
+        let listed = run(&server, "user list localhost").to_string();
+        assert_eq!(listed.contains("alice@"), has_returned);
+        for token in &newer {
+            plain(&server, "alice", token).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tokens_of_an_erased_host_do_not_work_at_its_next_customer() {
+    let (server, _secret) = start("").await;
+    let add = "host add shop.example --erase --options auth.directory=app";
+    let trust = server.trust(&[]).unwrap();
+    let token = || jwt(json!({ "jid": "eve@shop.example" }));
+    let is_admitted = async |token: &str| {
+        let login = Client::log_in(server.c2s, &trust, "eve", "shop.example", token, "pc");
+        login.await.is_ok()
+    };
+    run(&server, add);
+    let older = token();
+    assert!(is_admitted(&older).await);
+    run(&server, "host remove shop.example --yes");
+    run(&server, add);
+    assert!(!is_admitted(&older).await);
+    assert!(is_admitted(&token()).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -149,7 +149,9 @@ async fn check(
     let exists = cx.data.store.credentials(account).await?.is_some();
     steps.add("source", source(cx, account));
     if let Some(directory) = cx.accounts.directory(account)? {
-        ask(&*directory, account, status, password, steps).await?;
+        let mut status = status.clone();
+        (cx.accounts.inherit_token_cutoff(account, &mut status)).await?;
+        ask(&*directory, account, &status, password, steps).await?;
         if !exists {
             cx.accounts.parse_account_jid(account.as_str())?;
         }
@@ -225,7 +227,7 @@ async fn ask(
     if status.is_token_revoked(&user) {
         steps.add(
             "account",
-            "an operator has logged it out since the token was issued",
+            "an operator has logged it out or deleted it since the token was issued",
         );
         return Err(Refusal::ExpiredToken.into());
     }

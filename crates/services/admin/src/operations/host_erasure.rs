@@ -17,7 +17,7 @@ use super::prelude::*;
 use super::trace::DiscardTrace;
 use super::users::DeleteUser;
 use crate::error::ErrorCode;
-use crate::hosts::{PendingNodes, PolicyChange};
+use crate::hosts::{HostState, PendingNodes, PolicyChange};
 
 /// Number of accounts or rooms that are erased at a time.
 const BATCH: usize = 32;
@@ -50,6 +50,25 @@ pub(super) async fn erase(
         );
         return Err(AdminError::Unconfirmed { consequence });
     }
+    Box::pin(erase_part(cx, host, is_stored)).await
+}
+
+/// Begins or continues the erasure of a domain that is about to be added.
+pub(super) async fn erase_remains(
+    cx: &OperationContext<'_>,
+    host: &str,
+) -> AdminResult<HostRemoval> {
+    if check_erasable(cx, host).await? {
+        return Err(ErrorCode::HostExists.refuse(format!("another request has added {host}")));
+    }
+    Box::pin(erase_part(cx, host, false)).await
+}
+
+async fn erase_part(
+    cx: &OperationContext<'_>,
+    host: &str,
+    is_stored: bool,
+) -> AdminResult<HostRemoval> {
     cx.check_sessions_can_end()?;
     // The mark cannot be undone, so set it only if every node answers.
     if cx.node.is_some() {
@@ -87,12 +106,12 @@ async fn check_erasable(cx: &OperationContext<'_>, host: &str) -> AdminResult<bo
         Ok(()) => return Ok(true),
         Err(error) => error,
     };
+    let policy = control.policy(host);
     let is_former_host = matches!(error, AdminError::Refused { .. })
         && !cx.all_domains.contains(host)
         && !control.is_reserved(host)
-        && (control.policies().contains_key(host)
-            || !remains::tokens(cx, host)?.is_empty()
-            || remains::describe(cx, host).await?.is_some());
+        && (policy.state() != HostState::Active
+            || remains::describe_all(cx, host).await?.is_some());
     if is_former_host {
         Ok(false)
     } else {
@@ -211,10 +230,16 @@ impl Erasure<'_> {
                 .await?
                 .complete()?;
         }
-        let done = vec![
+        let mut done = vec![
             PolicyChange::DeferredRemovals(has_deferred),
+            PolicyChange::Removed(false),
             PolicyChange::Erasing(false),
         ];
+        // The domain's next customer may have the same directory. Only a running server has loaded those.
+        if cx.node.is_none() || cx.accounts.has_token_directory() {
+            let at = cx.accounts.next_token_second().await;
+            done.push(PolicyChange::ErasedAt(at));
+        }
         control.change_policy(host, done).await?;
         if has_deferred {
             self.warnings.push(format!(

@@ -32,6 +32,8 @@ impl Operation for SuspendHost {
 }
 
 /// End the suspension of a host.
+///
+/// This also opens a removed host that the configuration file now defines, with its former data.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ResumeHost {
@@ -46,7 +48,8 @@ impl Operation for ResumeHost {
         .message("{host} resumed");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
-        change(cx, &self.host.0, vec![PolicyChange::Suspended(false)]).await
+        let changes = vec![PolicyChange::Suspended(false), PolicyChange::Removed(false)];
+        change(cx, &self.host.0, changes).await
     }
 }
 

@@ -103,7 +103,7 @@ pub(super) async fn describe(cx: &OperationContext<'_>, host: &str) -> AdminResu
         (pubsub(cx, host).await?.is_some(), "a pubsub service"),
         (
             has_records,
-            "records (invitations, reserved names or login messages)",
+            "records (such as groups, invitations, reports or used names)",
         ),
         (
             tokens(cx, host)?.iter().any(|it| it.creation.is_none()),
@@ -115,6 +115,46 @@ pub(super) async fn describe(cx: &OperationContext<'_>, host: &str) -> AdminResu
         .filter_map(|(is_there, name)| is_there.then_some(name))
         .collect();
     Ok((!names.is_empty()).then(|| names.join(", ")))
+}
+
+/// Like [`describe`], with the settings that stay if a host is taken out of the configuration file.
+pub(super) async fn describe_all(
+    cx: &OperationContext<'_>,
+    host: &str,
+) -> AdminResult<Option<String>> {
+    let mut names = Vec::from_iter(describe(cx, host).await?);
+    if tokens(cx, host)?.iter().any(|it| it.creation.is_some()) {
+        names.push("stored tokens".to_owned());
+    }
+    let policy = cx.host_control()?.policy(host);
+    if policy.is_suspended || policy.webhook.is_some() || !policy.quotas.is_empty() {
+        names.push("a suspension, quota or webhook".to_owned());
+    }
+    Ok((!names.is_empty()).then(|| names.join(", ")))
+}
+
+/// Finds a domain of a new host that has served another purpose: the host's own as a service, or a service's as a host.
+pub(super) async fn repurposed_domain(
+    cx: &OperationContext<'_>,
+    host: &str,
+) -> AdminResult<Option<String>> {
+    let services = [room_domain(cx, host)?, service(cx, "pubsub", host)?];
+    let services = services.into_iter().flatten().filter(|it| !cx.is_host(it));
+    let store = &cx.data.store;
+    for domain in services.chain([host.to_owned()]) {
+        let first = store.list_accounts(&domain, Some(""), 1).await?;
+        for address in first.into_iter().chain([BareJid::from_prepared(&domain)]) {
+            let is_foreign = match store.entity(&address).await? {
+                None | Some(StoredEntityKind::Host) => false,
+                Some(StoredEntityKind::Account(_)) => domain != host,
+                Some(_) => domain == host,
+            };
+            if is_foreign {
+                return Ok(Some(domain));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Warns of entries in `admin.accounts`, which no operation can remove.

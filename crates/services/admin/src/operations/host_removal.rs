@@ -9,6 +9,7 @@ use rookery_stanza::BareJid;
 use super::hosts::HostChanged;
 use super::prelude::*;
 use super::{host_erasure, host_remains};
+use crate::hosts::PolicyChange;
 use crate::rooms::RoomControl;
 use crate::values::DomainName;
 
@@ -22,8 +23,8 @@ const CONCURRENT_KICKS: usize = 8;
 
 /// Stop serving a host that is not in the configuration file, end its sessions and empty its rooms.
 ///
-/// Its settings and stored tokens are deleted. Without `erase`, its other data stays in the store, and returns if it is
-/// added again.
+/// Its settings and stored tokens are deleted. Without `erase`, its other data stays in the store, and `host add` asks
+/// whether to keep or erase that.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveHost {
@@ -39,7 +40,7 @@ pub(super) struct RemoveHost {
     after: Option<String>,
 }
 
-/// The host is removed, unless the answer has `next`.
+/// The host is added or removed, unless the answer has `next`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct HostRemoval {
     /// The number of accounts that this request has erased.
@@ -86,6 +87,8 @@ impl Operation for RemoveHost {
             None => true,
         };
         let remains = host_remains::describe(cx, &host).await?;
+        let mark = vec![PolicyChange::Removed(remains.is_some())];
+        control.change_policy(&host, mark).await?;
         let mut changed = HostChanged::new(cx, &host, control.remove(&host).await?)?;
         cx.accounts
             .hooks()
@@ -96,7 +99,7 @@ impl Operation for RemoveHost {
                 .push("some occupants of the host's rooms were not told of the removal".to_owned());
         }
         changed.warnings.extend(remains.map(|remains| {
-            format!("the host leaves {remains} to the domain's next customer; `rookery host remove {host} --erase` erases them")
+            format!("the host leaves {remains} in the store; `rookery host remove {host} --erase` erases them")
         }));
         changed
             .warnings

@@ -3,8 +3,10 @@
 use rookery_delivery::HookEvent;
 
 use super::host_policy::check_not_erasing;
+use super::host_removal::HostRemoval;
 use super::prelude::*;
-use super::{host_remains, unserved_accounts};
+use super::{host_erasure, host_remains, unserved_accounts};
+use crate::error::ErrorCode;
 use crate::hosts::{PemCertificate, PendingNodes};
 use crate::values::{DomainName, Pem};
 
@@ -71,7 +73,8 @@ fn host_warnings(cx: &OperationContext<'_>, host: &str) -> AdminResult<Vec<Strin
 
 /// Serve a new host on all nodes, with its rooms, pubsub and uploads.
 ///
-/// The host is kept in the store. Without a certificate, it uses the server's default one.
+/// The host is kept in the store. Without a certificate, it uses the server's default one. A domain with data from
+/// earlier is refused, unless you choose `keep` or `erase`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AddHost {
@@ -84,19 +87,65 @@ pub(super) struct AddHost {
     certificate: Option<Pem>,
     /// The certificate's private key, in PEM, unless it is part of `certificate`.
     key: Option<Pem>,
+    /// Serve the domain's earlier data again, so that its former users can log in.
+    #[serde(default)]
+    keep: bool,
+    /// Erase the domain's earlier data first, for a new customer. This cannot be undone.
+    #[serde(default)]
+    erase: bool,
+    /// The value of `next` in the previous answer.
+    after: Option<String>,
+}
+
+impl AddHost {
+    /// Refuses or erases the domain's earlier data. The answer has `next` while some is left.
+    async fn clear_domain(&self, cx: &OperationContext<'_>) -> AdminResult<HostRemoval> {
+        let host = &self.host.0;
+        if let Some(domain) = host_remains::repurposed_domain(cx, host).await? {
+            return Err(ErrorCode::HostHasData.refuse(format!(
+                "{domain} has the data of another host or its service: erase that host with `rookery host remove --erase`, or add --keep"
+            )));
+        }
+        let is_erasing = cx.host_control()?.policy(host).is_erasing;
+        match host_remains::describe_all(cx, host).await? {
+            None if !is_erasing => Ok(HostRemoval::default()),
+            // A late continuation must not erase the domain's next customer.
+            _ if self.erase && (is_erasing || self.after.is_none()) => {
+                host_erasure::erase_remains(cx, host).await
+            }
+            remains => Err(ErrorCode::HostHasData.refuse(format!(
+                "{host} has {} from earlier: add --erase for a new customer, or --keep to serve them again",
+                remains.as_deref().unwrap_or("data")
+            ))),
+        }
+    }
 }
 
 impl Operation for AddHost {
-    type Answer = HostChanged;
+    type Answer = HostRemoval;
     const SPEC: OperationSpec = OperationSpec::write("add_host", "done", ADMINS)
         .command("host", "add")
         .message("{host} added");
 
-    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
-        let certificate = pair(self.certificate, self.key)?;
-        let (control, host) = (cx.host_control()?, self.host.0);
-        check_not_erasing(cx, &host).await?;
-        let remains = host_remains::describe(cx, &host).await?;
+    async fn run(mut self, cx: &OperationContext<'_>) -> AdminResult<HostRemoval> {
+        if self.keep && self.erase {
+            return Err(AdminError::invalid("keep", "conflicts with erase"));
+        }
+        let certificate = pair(self.certificate.take(), self.key.take())?;
+        let (control, host) = (cx.host_control()?, self.host.0.clone());
+        control.reload().await?;
+        if !self.erase || cx.is_host(&host) {
+            check_not_erasing(cx, &host).await?;
+        }
+        // Nothing is erased for a request that would then be refused.
+        (control.check_new(&host, &self.options, certificate.as_ref())).await?;
+        let mut answer = HostRemoval::default();
+        if !self.keep {
+            answer = self.clear_domain(cx).await?;
+            if answer.next.is_some() {
+                return Ok(answer);
+            }
+        }
         let pending = control.add(&host, &self.options, certificate).await?;
         // The nodes may still hold the groups of an earlier host with this name, or lack those that it has left.
         cx.accounts.notifier().reload_groups(&host).await;
@@ -104,16 +153,13 @@ impl Operation for AddHost {
             .hooks()
             .report(HookEvent::HostAdded(host.clone()));
         let mut changed = HostChanged::new(cx, &host, pending)?;
-        changed.warnings.extend(remains.map(|remains| {
-            format!("the host has {remains} from earlier, and any former user can now log in again; for a new customer, run `rookery host remove {host} --erase` and add it again")
-        }));
         changed
             .warnings
             .extend(host_remains::administrators_warning(cx, &host));
         changed
             .warnings
             .extend(unserved_accounts::open_host(cx, &host).await);
-        Ok(changed)
+        Ok(HostRemoval { changed, ..answer })
     }
 }
 

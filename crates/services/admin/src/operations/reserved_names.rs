@@ -1,6 +1,9 @@
 //! Lists, reserves and releases the names that no new account may have.
 
+use rookery_auth::NameReservation;
+
 use super::prelude::*;
+use crate::error::ErrorCode;
 
 /// A page of reserved names.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -26,6 +29,9 @@ pub(super) struct ReservedName {
 pub(super) struct ListReservedNames {
     /// The name of the host.
     host: String,
+    /// List the names of deleted accounts instead, which only operators can use again.
+    #[serde(default)]
+    deleted: bool,
     /// Start after this localpart.
     after: Option<String>,
     /// The maximum number of names.
@@ -42,11 +48,14 @@ impl Operation for ListReservedNames {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ReservedNames> {
         let host = cx.host(&self.host)?;
-        let mut found = cx
-            .accounts
-            .host_records(host.domain())
-            .reservations()
-            .await?;
+        let records = cx.accounts.host_records(host.domain());
+        let mut found = if self.deleted {
+            let deleted = records.deleted_names().await?.into_iter();
+            let listed = |(name, since)| (name, NameReservation { since, until: None });
+            deleted.map(listed).collect()
+        } else {
+            records.reservations().await?
+        };
         found.retain(|(name, _)| Some(name) > self.after.as_ref());
         let next = cut_page(&mut found, self.limit.count(), |(name, _)| name.clone());
         let names = found.into_iter().map(|(name, it)| ReservedName {
@@ -88,7 +97,7 @@ impl Operation for ReserveName {
     }
 }
 
-/// End the reservation of a name, if it has one.
+/// Let users take a name that is reserved, or whose account was deleted.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReleaseName {
@@ -105,10 +114,10 @@ impl Operation for ReleaseName {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let account = cx.accounts.parse_existing_jid(self.jid.0.as_str())?;
-        cx.accounts
-            .host_records(account.domain())
-            .release(&account)
-            .await?;
+        let records = cx.accounts.host_records(account.domain());
+        if !records.release(&account).await? {
+            return Err(ErrorCode::NotFound.refuse("this name is not reserved"));
+        }
         Ok(Done {})
     }
 }

@@ -44,7 +44,7 @@ impl Operation for AddUser {
 pub struct DeleteUser {
     /// The account's JID.
     pub jid: String,
-    /// Keep the name reserved, even without the setting `auth.reserve_deleted_names`.
+    /// Reserve the name, so that not even an operator or a directory can use it again.
     #[serde(default)]
     pub reserve: bool,
 }

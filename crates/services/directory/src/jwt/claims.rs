@@ -54,10 +54,12 @@ impl Rules<'_> {
             "claims",
             format_args!("valid for {} for another {} s", user.account, expires - now),
         );
+        let issued = time(claims, "iat").ok().flatten();
         Ok(DirectoryUser {
             name: text(claims, "name").map(clean).unwrap_or_default(),
             email: text(claims, "email").map(clean).unwrap_or_default(),
-            token_issued: time(claims, "iat").ok().flatten(),
+            token_issued: issued,
+            undated_expiry: issued.is_none().then_some(expires),
             grants_until: (!self.config.fast_outlives_token).then_some(expires),
             ..user
         })

@@ -175,6 +175,7 @@ impl AbuseReportsFeature {
             },
             writer: ReportWriter {
                 store: Arc::clone(&parts.store),
+                accounts: parts.accounts.clone(),
                 dropped: parts.metrics.counter(
                     "abuse_reports_dropped_total",
                     "Spam and abuse reports that are missing from the abuse desk, because a limit \
@@ -200,6 +201,8 @@ impl AbuseReportsFeature {
         let (state, reporter, mut sent) = (&*self.inner, client.bare(), Vec::new());
         let settings = state.settings.snapshot();
         let config = &settings.reports;
+        let excess = reports.len().saturating_sub(config.max_reports);
+        state.writer.dropped.add(excess as u64);
         for (reported, original) in reports.into_iter().take(config.max_reports) {
             let reason = AbuseReportReason::of(&original);
             state.local_reports.of(reason).increment();
@@ -241,7 +244,7 @@ impl AbuseReportsState {
             time: self.clock.unix_millis(),
             reason: AbuseReportReason::of(report).value().to_owned(),
             comment: comment.unwrap_or_default().trim().to_owned(),
-            messages: Vec::new(),
+            ..AbuseReport::default()
         }
     }
 
@@ -278,11 +281,15 @@ impl AbuseReportsState {
             let writer = self.writer.clone();
             let task = async move {
                 let account = BareJid::from_prepared(&record.reported);
-                let written = match writer.store.credentials(&account).await {
-                    Ok(Some(_)) => writer.write(record, days).await.map(drop),
-                    missing => missing.map(drop),
+                let written = async {
+                    if writer.store.credentials(&account).await?.is_some()
+                        || writer.accounts.was_deleted(&account).await?
+                    {
+                        writer.write(record, days).await?;
+                    }
+                    Ok::<_, StoreError>(())
                 };
-                written.unwrap_or_else(|error| writer.failed(&error));
+                written.await.unwrap_or_else(|error| writer.failed(&error));
             };
             let spawned = self.scope.spawn("abuse report", task);
             spawned.unwrap_or_else(|error| self.writer.failed(&error));

@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rookery_auth::AccountManager;
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::reports::AbuseReport;
 use rookery_storage::{
-    AccountDataStore, AccountRecordUpdate, RecordUpdateOutcome, StoreError, StoredEntityKind,
-    WriteFencingToken,
+    AccountDataStore, AccountRecordUpdate, RecordUpdateOutcome, StoreError, WriteFencingToken,
 };
 use rookery_telemetry::Counter;
 
 use super::evidence::MAX_COPIES;
 
-/// Maximum stored reports of one account. A further one replaces the oldest.
+/// Maximum stored reports of one account. Further ones are dropped, so that no report displaces another.
 pub(super) const MAX_REPORTS_PER_USER: usize = 100;
-/// No report of another server is stored once a host's own records have this size. Reserved names may use twice as much.
-const MAX_HOST_BYTES: u64 = 8 << 20;
 /// Maximum reports of one server that a node stores in an hour.
 const MAX_PER_SERVER_AND_HOUR: usize = 100;
 /// Maximum servers whose reports a node stores in an hour.
@@ -26,6 +24,7 @@ const MAX_SERVERS_PER_HOUR: usize = 200;
 #[derive(Clone, Debug)]
 pub(super) struct ReportWriter {
     pub(super) store: Arc<dyn AccountDataStore>,
+    pub(super) accounts: AccountManager,
     pub(super) dropped: Counter,
 }
 
@@ -49,52 +48,48 @@ impl ReportWriter {
     pub(super) async fn write(&self, report: AbuseReport, days: u32) -> Result<bool, StoreError> {
         let (owner, (kind, name)) = (report.owner(), report.key());
         let is_from_server = report.is_from_server();
-        if is_from_server {
-            let host = vec![(owner.clone(), StoredEntityKind::Host)];
-            self.store.create_entities(host).await?;
-        }
         let name = is_from_server.then_some(name.as_str());
         let records = self.store.read_data(&owner, kind, name).await?;
         let stored = records.iter().map(|it| AbuseReport::from_record(&it.value));
         let stored = stored.collect::<Result<Vec<_>, _>>()?;
-        let (same, others): (Vec<_>, Vec<_>) =
-            (stored.into_iter()).partition(|it| it.reported == report.reported);
-        let earlier = (same.into_iter())
-            .find(|it| it.sender == report.sender && !it.is_expired(days, report.time));
-        let mut writes = vec![match &earlier {
-            None => report.put(),
-            Some(earlier) => match merged(earlier, report) {
-                Some(merged) => merged.put(),
+        let (current, expired): (Vec<_>, Vec<_>) =
+            (stored.into_iter()).partition(|it| !it.is_expired(days, report.time));
+        let earlier = current.iter().find(|it| it.reported == report.reported);
+        let (report, is_new) = match earlier {
+            Some(earlier) if earlier.sender == report.sender => match merged(earlier, report) {
+                Some(merged) => (merged, false),
                 None => return Ok(false),
             },
-        }];
-        if others.len() >= MAX_REPORTS_PER_USER {
-            writes.extend(
-                others
-                    .iter()
-                    .min_by_key(|it| it.time)
-                    .map(AbuseReport::removal),
-            );
-            self.dropped.increment();
+            // A room's nickname has a new user, whose report takes the record's name.
+            Some(earlier) => {
+                self.write_to_host(&earlier.clone().moved()).await?;
+                (report, true)
+            }
+            None if current.len() >= MAX_REPORTS_PER_USER => return Err(too_many("the account")),
+            None => (report, true),
+        };
+        if is_from_server {
+            return self.write_to_host(&report).await.map(|()| is_new);
         }
+        let removals = expired.iter().map(AbuseReport::removal);
         let update = AccountRecordUpdate {
             account: owner,
-            writes,
-            limit: if is_from_server {
-                MAX_HOST_BYTES
-            } else {
-                u64::MAX
-            },
+            writes: removals.chain([report.put()]).collect(),
+            limit: u64::MAX,
         };
-        match self
-            .store
-            .update_data(update, WriteFencingToken::NONE)
-            .await?
-        {
-            RecordUpdateOutcome::QuotaExceeded => Err(StoreError::Rejected(
-                "the host has too many reports from other servers".to_owned(),
-            )),
-            _ => Ok(earlier.is_none()),
+        let updated = self.store.update_data(update, WriteFencingToken::NONE);
+        if updated.await? == RecordUpdateOutcome::NoSuchAccount {
+            self.write_to_host(&report.moved()).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn write_to_host(&self, report: &AbuseReport) -> Result<(), StoreError> {
+        let records = self.accounts.host_records(report.owner().domain());
+        match records.keep_report(report).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(too_many("the host")),
+            Err(error) => Err(StoreError::Unavailable(error.to_string())),
         }
     }
 
@@ -103,6 +98,10 @@ impl ReportWriter {
         self.dropped.increment();
         tracing::warn!(%error, "a spam or abuse report was not stored");
     }
+}
+
+fn too_many(owner: &str) -> StoreError {
+    StoreError::Rejected(format!("{owner} has too many reports"))
 }
 
 /// Adds the messages of a repeated report to the `earlier` one. `None` if that changes nothing.

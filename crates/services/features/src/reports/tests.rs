@@ -296,9 +296,8 @@ fn a_forwarded_stanza_id_is_valid_and_names_the_reporter_only_to_the_operator() 
 }
 
 #[tokio::test]
-async fn an_account_keeps_a_bounded_number_of_reports() {
-    let mut host = VirtualHost::new(BareJid::from_prepared("montague.lit"));
-    Arc::make_mut(&mut host.abuse).desk.report_days = 1;
+async fn an_account_keeps_a_bounded_number_of_reports_and_none_displaces_another() {
+    let host = VirtualHost::new(BareJid::from_prepared("montague.lit"));
     let fixture = TestHost::with_host(host);
     for number in 0..storing::MAX_REPORTS_PER_USER + 3 {
         let report = block("reason='urn:xmpp:reporting:spam'>");
@@ -306,7 +305,9 @@ async fn an_account_keeps_a_bounded_number_of_reports() {
     }
     let juliet = BareJid::from_prepared("juliet@montague.lit");
     let stored = fixture.store.read_data(&juliet, reports::USER_KIND, None);
-    assert_eq!(stored.await.unwrap().len(), storing::MAX_REPORTS_PER_USER);
+    let stored = stored.await.unwrap();
+    assert_eq!(stored.len(), storing::MAX_REPORTS_PER_USER);
+    assert!(stored.iter().any(|it| it.name == "r0@example.net"));
     let metrics = fixture.metrics.render();
     assert!(metrics.contains("rookery_abuse_reports_dropped_total 3\n"));
 }

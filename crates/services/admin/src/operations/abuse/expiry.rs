@@ -31,8 +31,9 @@ impl AdminOperations {
 async fn expire(services: &AdminServices, host: &str) -> Result<(), StoreError> {
     let store = &services.data.store;
     let own = BareJid::from_prepared(host);
-    let of_servers = store.read_data(&own, reports::SERVER_KIND, None).await?;
-    erase_expired(services, host, of_servers).await?;
+    for kind in reports::HOST_KINDS {
+        erase_expired(services, host, store.read_data(&own, kind, None).await?).await?;
+    }
     let found = store.find_data(host, reports::USER_KIND, Vec::new(), MAX_READ_REPORTS);
     let (mut accounts, records): (Vec<_>, Vec<_>) = found.await?.into_iter().unzip();
     let is_complete = records.len() < MAX_READ_REPORTS;

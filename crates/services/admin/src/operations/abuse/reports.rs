@@ -57,7 +57,9 @@ impl ReportsBySender {
             let found = store.find_data(host, reports::USER_KIND, terms.clone(), left);
             let mut records: Vec<_> = found.await?.into_iter().map(|it| it.1).collect();
             let own = BareJid::from_prepared(host);
-            records.extend(store.read_data(&own, reports::SERVER_KIND, None).await?);
+            for kind in reports::HOST_KINDS {
+                records.extend(store.read_data(&own, kind, None).await?);
+            }
             left = left.saturating_sub(records.len());
             for record in records {
                 let report = visible(cx, AbuseReport::from_record(&record.value)?);
@@ -76,7 +78,7 @@ impl ReportsBySender {
             }
         }
         if hosts.iter().all(|it| report_days(cx, it) == Some(0)) {
-            let warning = "no reports are stored: set abuse.desk.report_days or abuse.preset";
+            let warning = "no reports are stored: abuse.desk.report_days is 0";
             all.warnings.push(warning.to_owned());
         }
         Ok(all)

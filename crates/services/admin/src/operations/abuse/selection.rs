@@ -128,9 +128,12 @@ impl Selection {
             else {
                 continue;
             };
-            if !has_filter
-                || hosts.iter().any(|it| it == sender.domain())
-                    && filter.matches(&cx.accounts.status(&sender).await?, time)
+            let status = cx.accounts.status(&sender).await?;
+            // Older reports are about a deleted account of the same name.
+            reports.retain(|it| Some(it.time) >= status.created);
+            let is_own = hosts.iter().any(|it| it == sender.domain());
+            if count_reporters(&reports) >= required.count()
+                && (!has_filter || is_own && filter.matches(&status, time))
             {
                 selected.insert(sender);
             }
