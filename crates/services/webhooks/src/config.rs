@@ -95,7 +95,8 @@ pub struct WebhookCheckConfig {
     pub bodies: bool,
     /// How many milliseconds a check may take, up to 3000.
     pub timeout_milliseconds: u64,
-    /// The verdict when the service gives no valid answer in time.
+    /// The verdict when the service gives no valid answer in time. With `allow`, a user who can overload the service
+    /// bypasses it.
     pub on_failure: DefaultVerdict,
     /// Maximum concurrent requests from one node. Further checks wait, within their timeout.
     pub concurrent_requests: usize,
@@ -320,7 +321,7 @@ impl Default for WebhookCheckConfig {
             registrations: true,
             bodies: false,
             timeout_milliseconds: 1000,
-            on_failure: DefaultVerdict::Allow,
+            on_failure: DefaultVerdict::Refuse,
             concurrent_requests: 256,
         }
     }

@@ -11,7 +11,7 @@ async fn every_new_or_deleted_account_is_reported_and_registrations_are_checked(
     let mut backend = Backend::start().await;
     let mut checks = MockHttpService::start(None).await.unwrap();
     let settings = format!(
-        "url = '{}'\ncheck = {{ url = '{}', on_failure = 'refuse', timeout_milliseconds = 3000 }}\n\
+        "url = '{}'\ncheck = {{ url = '{}', timeout_milliseconds = 3000 }}\n\
          [[host]]\nname = 'localhost'\nregistration = true",
         backend.http.url, checks.url
     );

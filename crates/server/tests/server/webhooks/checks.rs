@@ -108,11 +108,8 @@ async fn a_check_outlasts_connections_and_accounts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_or_garbled_service_causes_the_default_verdict() {
-    let test = async |on_failure| {
-        let (mut service, server) = start(&format!(
-            "on_failure = '{on_failure}'\ntimeout_milliseconds = 500"
-        ))
-        .await;
+    let test = async |setting: &str| {
+        let (mut service, server) = start(&format!("{setting}\ntimeout_milliseconds = 500")).await;
         let mut romeo = online(&server, "romeo").await;
         for answer in [
             response(500, r#"{"refuse": []}"#),
@@ -126,7 +123,7 @@ async fn a_silent_or_garbled_service_causes_the_default_verdict() {
             service.answer_all(Some(answer));
             romeo.tell("romeo@localhost", "private").await.unwrap();
             let xml = until_text(&mut romeo, "<message").await;
-            assert_eq!(xml.contains("resource-constraint"), on_failure == "refuse");
+            assert_eq!(xml.contains("resource-constraint"), setting.is_empty());
         }
         let request = service.next().await.unwrap();
         assert!(!String::from_utf8_lossy(&request.body).contains("private"));
@@ -135,7 +132,7 @@ async fn a_silent_or_garbled_service_causes_the_default_verdict() {
             .await
             .unwrap();
     };
-    tokio::join!(Box::pin(test("allow")), Box::pin(test("refuse")));
+    tokio::join!(Box::pin(test("on_failure = 'allow'")), Box::pin(test("")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -252,7 +252,7 @@ async fn ten_queues_of_events_for_a_dead_service_delay_nobody() {
     let dead = format!("http://{}", not_listening.local_addr().unwrap());
     let (mut backend, checks) = (Backend::start().await, Backend::start().await);
     let settings = format!(
-        "url = '{dead}'\nevents = ['message']\nbodies = true\nqueue_events = 200\nbatch_events = 50\ncheck.url = '{}'\n[shutdown]\ntimeout_seconds = 5",
+        "url = '{dead}'\nevents = ['message']\nbodies = true\nqueue_events = 200\nbatch_events = 50\ncheck.url = '{}'\ncheck.timeout_milliseconds = 3000\n[shutdown]\ntimeout_seconds = 5",
         checks.http.url
     );
     let mut server = Server::start(options(&settings)).await.unwrap();

@@ -22,7 +22,7 @@ async fn recipients_carbons_archives_and_events_see_only_the_rewritten_message()
         MockHttpService::start(None).await.unwrap(),
     );
     let settings = format!(
-        "url = '{}'\nbodies = true\ncheck = {{ url = '{}', bodies = true }}",
+        "url = '{}'\nbodies = true\ncheck = {{ url = '{}', bodies = true, on_failure = 'allow' }}",
         backend.http.url, service.url
     );
     let mut server = Server::start(options(&settings)).await.unwrap();
