@@ -1,5 +1,6 @@
 //! `[[directory]]`: the settings of a directory.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -219,6 +220,15 @@ impl DirectoryConfig {
         }
         if self.takes_tokens() {
             self.jwt.validate()?;
+            // The provider's answers admit users (OpenID Connect Discovery §3, RFC 7662 §4).
+            let keycloak = self.keycloak.url.iter().map(|it| ("keycloak.url", it));
+            for (key, url) in self.jwt.provider_urls().chain(keycloak) {
+                require(
+                    is_protected(url, self.proxy.is_none()),
+                    key,
+                    "must be an https:// URL; http:// works only on loopback, without a proxy",
+                )?;
+            }
         }
         Ok(())
     }
@@ -258,6 +268,17 @@ pub(crate) fn require(
     is_valid.then_some(()).ok_or_else(|| invalid(key, problem))
 }
 
+/// Whether a URL uses TLS, or is on loopback where that suffices.
+pub(crate) fn is_protected(url: &str, allows_loopback: bool) -> bool {
+    let is_loopback = |host: &str| {
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host == "localhost" || address.is_ok_and(|it| it.to_canonical().is_loopback())
+    };
+    Url::parse(url).is_ok_and(|it| {
+        it.scheme() == "https" || allows_loopback && it.host_str().is_some_and(is_loopback)
+    })
+}
+
 /// URLs appear in logs, so they must not carry secrets.
 pub(crate) fn check_url(key: &'static str, url: Option<&str>) -> Result<(), DirectoryConfigError> {
     let is_plain = |url: Url| {
@@ -270,4 +291,45 @@ pub(crate) fn check_url(key: &'static str, url: Option<&str>) -> Result<(), Dire
         key,
         "must be an https:// or http:// URL without a user, password or query",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_provider_needs_tls_unless_it_is_on_this_machine() {
+        for key in [
+            "jwt.issuer",
+            "jwt.other_issuers",
+            "jwt.jwks_url",
+            "jwt.introspection_url",
+            "keycloak.url",
+        ] {
+            for (url, proxy, is_valid) in [
+                ("https://id.example", Some("http://proxy.example"), true),
+                ("http://localhost:8080", None, true),
+                ("http://127.0.0.2", None, true),
+                ("http://[::1]:8080", None, true),
+                ("http://localhost:8080", Some("http://proxy.example"), false),
+                ("HTTP://id.example", None, false),
+                ("http://localhost.example", None, false),
+                ("http://10.0.0.1", None, false),
+            ] {
+                let jwt = json!({"issuer": "https://main.example", "audience": ["chat"], "client_id": "a", "client_secret_file": "a"});
+                let mut settings = json!({"name": "a", "proxy": proxy, "jwt": jwt});
+                let (table, field) = key.split_once('.').unwrap();
+                settings[table][field] = if field == "other_issuers" {
+                    json!([url])
+                } else {
+                    json!(url)
+                };
+                let config: DirectoryConfig = serde_json::from_value(settings).unwrap();
+                let refused = config.validate().err().map(|it| it.key);
+                assert_eq!(refused, (!is_valid).then_some(key), "{url} {proxy:?}");
+            }
+        }
+    }
 }

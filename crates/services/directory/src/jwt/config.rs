@@ -17,8 +17,8 @@ pub struct JwtConfig {
     pub secret_file: Option<PathBuf>,
     /// The only algorithm to accept, such as `RS256`. Without it, each key takes its own `alg`, or else those of its type.
     pub algorithm: Option<String>,
-    /// The value that `iss` must have. Without a key or secret file, this is the URL of an OpenID provider, whose keys
-    /// are fetched.
+    /// The value that `iss` must have. Without a key or secret file, this is the `https://` URL of an OpenID provider,
+    /// whose keys are fetched.
     pub issuer: Option<String>,
     /// Other values that `iss` may have in tokens with the same keys and ids, such as `accounts.google.com`.
     pub issuer_aliases: Vec<String>,
@@ -207,6 +207,26 @@ impl JwtConfig {
             )?;
         }
         Ok(())
+    }
+
+    /// The URLs of the providers, each with its setting.
+    pub(crate) fn provider_urls(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let single = [
+            (
+                "jwt.issuer",
+                self.issuer.as_ref().filter(|_| self.has_provider()),
+            ),
+            ("jwt.jwks_url", self.jwks_url.as_ref()),
+            ("jwt.introspection_url", self.introspection_url.as_ref()),
+        ];
+        let others = self
+            .other_issuers
+            .iter()
+            .map(|it| ("jwt.other_issuers", it));
+        single
+            .into_iter()
+            .filter_map(|(key, url)| Some((key, url?)))
+            .chain(others)
     }
 
     /// The entries of `required_claims`, each as a name and a value.

@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::JwtConfig;
 use super::keys::KeySet;
-use crate::config::{DirectoryConfig, DirectoryConfigError};
+use crate::config::{DirectoryConfig, DirectoryConfigError, is_protected};
 use crate::files;
 use crate::http_client::{self, encode, text};
 use crate::source::{Answer, clean, failure};
@@ -106,9 +106,11 @@ impl Provider {
             return Ok(url.clone());
         }
         let discovery = self.config.discovery_url().unwrap_or_default();
+        // Only a provider on loopback may name an endpoint there without TLS.
+        let allows_loopback = discovery.starts_with("http://");
         let find = |document: &Value| {
             text(document, name)
-                .filter(|it| it.starts_with("https://") || discovery.starts_with("http://"))
+                .filter(|it| is_protected(it, allows_loopback))
                 .map(str::to_owned)
         };
         if let Some(url) = find(&self.document.lock()) {
@@ -128,5 +130,39 @@ impl Provider {
             .ok_or_else(|| failure(format!("{discovery} has no {name}, or one without TLS")));
         *self.document.lock() = document;
         url
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_provider_on_loopback_cannot_name_plain_http_elsewhere() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let document = serde_json::json!({"issuer": issuer, "jwks_uri": "http://keys.example", "token_endpoint": issuer});
+        let config = JwtConfig {
+            issuer: Some(issuer.clone()),
+            ..JwtConfig::default()
+        };
+        let provider = Provider::new(&DirectoryConfig::default(), &config).unwrap();
+        let serve = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            assert_ne!(socket.read(&mut [0; 4096]).await.unwrap(), 0);
+            socket
+                .write_all(format!("HTTP/1.0 200 OK\r\n\r\n{document}").as_bytes())
+                .await
+                .unwrap();
+        };
+        let (keys, ()) = tokio::join!(provider.endpoint("jwks_uri", None), serve);
+        assert!(format!("{keys:?}").contains("without TLS"), "{keys:?}");
+        assert_eq!(
+            provider.endpoint("token_endpoint", None).await.ok(),
+            Some(issuer)
+        );
     }
 }
