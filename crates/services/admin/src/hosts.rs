@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenEntry;
+use crate::console::{ConsoleLogin, Logouts};
 use crate::error::AdminResult;
 use crate::values::Secret;
 
@@ -96,6 +97,16 @@ pub trait HostControl: Send + Sync + fmt::Debug {
 
     /// Revokes tokens, also those of the file.
     async fn revoke_tokens(&self, tokens: Vec<TokenEntry>) -> AdminResult<PendingNodes>;
+
+    /// The console logins that have ended.
+    fn logouts(&self) -> Arc<Logouts>;
+
+    /// Stores the end of a console login, and removes obsolete ones.
+    async fn add_logout(
+        &self,
+        login: ConsoleLogin,
+        obsolete: Vec<ConsoleLogin>,
+    ) -> AdminResult<PendingNodes>;
 }
 
 /// The provider's settings for a host. They are in the store, even if the host is in the file.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_admin::access::TokenEntry;
+use rookery_admin::console::{ConsoleLogin, Logouts};
 use rookery_admin::hosts::{
     CertificateSummary, HostControl, HostPolicy, HostSettings, PemCertificate, PendingNodes,
     PolicyChange, WebhookSettings,
@@ -242,6 +243,22 @@ impl HostControl for HostAdmin {
         let writes = tokens
             .into_iter()
             .map(ProviderWrite::revoke_token)
+            .collect();
+        self.commit(ADDRESS, HostChange::Provider(writes)).await
+    }
+
+    fn logouts(&self) -> Arc<Logouts> {
+        self.registry.logouts.snapshot()
+    }
+
+    async fn add_logout(
+        &self,
+        login: ConsoleLogin,
+        obsolete: Vec<ConsoleLogin>,
+    ) -> AdminResult<PendingNodes> {
+        let removals = obsolete.iter().map(|it| ProviderWrite::logout(it, false));
+        let writes = removals
+            .chain([ProviderWrite::logout(&login, true)])
             .collect();
         self.commit(ADDRESS, HostChange::Provider(writes)).await
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use rookery_admin::access::{AdminTokenConfig, TokenCreation, TokenEntry};
+use rookery_admin::console::{ConsoleLogin, Logouts};
 use rookery_admin::hosts::{HostPolicy, HostQuota, PolicyChange, WebhookSettings};
 use rookery_admin::{AdminTokens, Secret};
 use rookery_identity::WrappingKeys;
@@ -25,6 +26,8 @@ const TOKEN: &str = "@token";
 const LIMIT: &str = "@limit";
 /// Named `@revoked//HASH`, for a token of the file.
 const REVOKED: &str = "@revoked";
+/// Named `@logout//HASH.END`, for a login to the console.
+const LOGOUT: &str = "@logout";
 
 const SUSPENDED: &str = "suspended";
 const ERASING: &str = "erasing";
@@ -44,6 +47,7 @@ pub(super) struct ProviderWrite {
 pub(super) struct ProviderSettings {
     pub(super) policies: BTreeMap<String, HostPolicy>,
     pub(super) limits: Vec<SenderLimit>,
+    pub(super) logouts: Logouts,
     tokens: Vec<TokenEntry>,
     revoked_hashes: BTreeSet<String>,
     /// Encrypts the webhook keys again, after a change of `store.key_file`.
@@ -126,6 +130,7 @@ impl ProviderSettings {
                 POLICY => settings.decode_policy(host, last, value, keys),
                 TOKEN => decode_token(host, last, value).map(|it| settings.tokens.push(it)),
                 LIMIT => decode_limit(last, value).map(|it| settings.limits.push(it)),
+                LOGOUT => decode_logout(last).map(|it| settings.logouts.insert(it)),
                 REVOKED => {
                     settings.revoked_hashes.insert(last.to_owned());
                     Ok(())
@@ -274,6 +279,13 @@ impl ProviderWrite {
         Self { name, value }
     }
 
+    pub(super) fn logout(login: &ConsoleLogin, is_kept: bool) -> Self {
+        Self {
+            name: format!("{LOGOUT}//{}.{}", login.token, login.end),
+            value: is_kept.then(Vec::new),
+        }
+    }
+
     pub(super) fn revoke_token(TokenEntry { config, creation }: TokenEntry) -> Self {
         let (name, value) = match creation {
             Some(_) => (token_name(&config), None),
@@ -345,6 +357,14 @@ fn decode_limit(sender: &str, value: &[u8]) -> Result<SenderLimit, StoreError> {
         until,
         by,
         is_from_provider,
+    })
+}
+
+fn decode_logout(name: &str) -> Result<ConsoleLogin, StoreError> {
+    let (token, end) = name.split_once('.').unwrap_or_default();
+    Ok(ConsoleLogin {
+        token: token.to_owned(),
+        end: end.parse().map_err(corrupt)?,
     })
 }
 

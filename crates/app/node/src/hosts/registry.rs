@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_admin::access::TokenEntry;
+use rookery_admin::console::Logouts;
 use rookery_config::{HostOptions, HostSection, RookeryConfig};
+use rookery_lifecycle::ReloadableSettings;
 use rookery_storage::StoreError;
 use rookery_tls::{CertificateStore, UploadedCertificate};
 
@@ -31,6 +33,7 @@ pub struct HostRegistry {
     pub(super) catalog: HostCatalog,
     /// `None` if no server runs.
     pub(super) certificates: Option<Arc<CertificateStore>>,
+    pub(super) logouts: ReloadableSettings<Logouts>,
     sources: Mutex<HostSources>,
     /// Number of reloads that have been requested.
     requests: AtomicU64,
@@ -110,6 +113,7 @@ impl HostRegistry {
                 stored: BTreeMap::new(),
                 provider: ProviderSettings::default(),
             }),
+            logouts: ReloadableSettings::default(),
             requests: AtomicU64::new(0),
             last_reload: Arc::default(),
             on_change: Box::new(on_change),
@@ -302,6 +306,7 @@ impl HostRegistry {
         let before = self.served.names.snapshot();
         let closed = self.served.closed.snapshot();
         self.served.policies.set(sources.provider.policies.clone());
+        self.logouts.set(sources.provider.logouts.clone());
         self.served.update(&merged);
         let is_any_removed = !before.is_subset(&self.served.names.snapshot());
         (self.on_change)(HostsChanged {

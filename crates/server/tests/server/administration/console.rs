@@ -420,3 +420,41 @@ async fn a_dead_node_is_shown_as_down_and_keeps_its_history() {
         "{page}"
     );
 }
+
+/// Logs one of a token's two logins out at the first node, and restarts the last.
+async fn assert_logout_is_final(nodes: &mut [Server]) {
+    let (ended, csrf) = log_in(&nodes[0], "viewer").await;
+    let (other, _) = log_in(&nodes[0], "viewer").await;
+    let logout = send(
+        &nodes[0],
+        "POST",
+        "logout",
+        &ended,
+        &format!("_csrf={csrf}"),
+    )
+    .await;
+    assert_eq!(logout.status, 303);
+    let check = async |node: &Server| {
+        assert_eq!(send(node, "GET", "users", &ended, "").await.status, 403);
+        assert_eq!(send(node, "GET", "users", &other, "").await.status, 200);
+    };
+    for node in &*nodes {
+        check(node).await;
+    }
+    let last = nodes.last_mut().unwrap();
+    last.terminate().await.unwrap();
+    last.restart().await.unwrap();
+    check(last).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_logout_ends_only_that_login_and_outlasts_a_restart() {
+    assert_logout_is_final(&mut [Server::start(options()).await.unwrap()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_logout_ends_the_login_on_every_node() {
+    let mut cluster = Cluster::start(3, options()).await.unwrap();
+    assert_logout_is_final(&mut cluster.nodes).await;
+}

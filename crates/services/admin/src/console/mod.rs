@@ -18,6 +18,7 @@ mod history;
 mod jobs;
 mod layout;
 mod links;
+mod logouts;
 mod pages;
 mod session;
 mod state;
@@ -33,6 +34,7 @@ pub use self::editors::{OptionChoice, OptionField, OptionKind};
 pub(crate) use self::history::ReadHistory;
 pub(crate) use self::jobs::FindJobs;
 use self::layout::View;
+pub use self::logouts::{ConsoleLogin, Logouts};
 use self::session::ConsoleSession;
 pub use self::state::{ConsoleState, run_tasks};
 use crate::access::{AdminCaller, AdminTokens};
@@ -162,9 +164,14 @@ pub async fn respond(
     match (request.is_post, request.path.as_str()) {
         (false, "login") => ConsoleResponse::Redirect(PATH.to_owned()),
         (false, _) => cx.respond(&pages::view(&cx).await.unwrap_or_else(View::from)),
-        (true, "logout") => ConsoleResponse::SetCookie {
-            value: String::new(),
-            location: PATH.to_owned(),
+        (true, "logout") => match session.log_out(&operations.services).await {
+            Ok(()) => ConsoleResponse::SetCookie {
+                value: String::new(),
+                location: PATH.to_owned(),
+            },
+            Err(error) => error_page(&AdminError::failed(format!(
+                "You may still be logged in. Log out again. The cause: {error}"
+            ))),
         },
         (true, "job") => pages::stop_job(&cx).await,
         (true, _) => Box::pin(actions::submit(&cx)).await,

@@ -1,7 +1,7 @@
 //! Console logins. The cookie is signed with the server's token key, so it works on every node.
 //!
 //! It has two bytes of the token's hash, so that a request costs one signature, not one for each token.
-//! It is valid while a configured token matches its signature, so removing the token ends it.
+//! It is valid while a configured token matches its signature, so removing the token ends it. So does a stored logout.
 
 use std::cell::Cell;
 
@@ -11,8 +11,9 @@ use rookery_lifecycle::ReloadableSettings;
 use sha2::Sha256;
 use subtle::ConstantTimeEq as _;
 
-use super::ConsoleRequest;
+use super::{ConsoleLogin, ConsoleRequest};
 use crate::access::{self, AdminCaller, AdminTokens, TokenHash};
+use crate::error::AdminResult;
 use crate::services::AdminServices;
 
 /// How long a login lasts.
@@ -26,6 +27,8 @@ pub(super) struct ConsoleSession {
     pub(super) csrf: String,
     tokens: ReloadableSettings<AdminTokens>,
     token: TokenHash,
+    /// When the login expires, in Unix milliseconds.
+    end: u64,
 }
 
 /// Makes the cookie for a token that was just authenticated: the end of the login, the hint, and its signature.
@@ -47,7 +50,7 @@ impl ConsoleSession {
     ) -> Option<Self> {
         let (cookie, now) = (request.cookie.as_deref()?, services.now());
         let (end, signature) = cookie.split_once('.')?;
-        end.parse::<u64>().ok().filter(|end| now < *end)?;
+        let expiry = end.parse::<u64>().ok().filter(|end| now < *end)?;
         let (hint, signature) = signature.split_at_checked(4)?;
         let hint = HEXLOWER.decode(hint.as_bytes()).ok()?;
         let token = Cell::new(None);
@@ -59,12 +62,32 @@ impl ConsoleSession {
         };
         let caller = tokens.snapshot().find(is_signed, request.from, now)?;
         let csrf = sign(services, &[b"console form", cookie.as_bytes()]);
-        Some(Self {
+        let session = Self {
             caller,
             csrf,
             tokens: tokens.clone(),
             token: token.get()?,
-        })
+            end: expiry,
+        };
+        let control = services.host_control.as_ref();
+        let has_ended = control.is_some_and(|it| it.logouts().has_ended(&session.login()));
+        (!has_ended).then_some(session)
+    }
+
+    /// Ends the login on all nodes.
+    pub(super) async fn log_out(&self, services: &AdminServices) -> AdminResult<()> {
+        let (control, login) = (services.host_control()?, self.login());
+        let obsolete = control.logouts().obsolete(&login, services.now());
+        control.add_logout(login, obsolete).await?;
+        tracing::info!(actor = %self.caller, "logged out of the console");
+        Ok(())
+    }
+
+    fn login(&self) -> ConsoleLogin {
+        ConsoleLogin {
+            token: HEXLOWER.encode(&self.token),
+            end: self.end,
+        }
     }
 
     /// The user with the permissions that the token has now; `None` if it has expired or was revoked.
@@ -81,6 +104,7 @@ impl ConsoleSession {
             csrf: String::new(),
             tokens: ReloadableSettings::new(AdminTokens::default()),
             token: TokenHash::default(),
+            end: 0,
         }
     }
 
