@@ -397,6 +397,15 @@ impl InstalledFeatures {
         self.dispatch_session_event(|events| events.on_account_removed(somebody, account))
     }
 
+    /// Notifies the features that a contact is removed from the roster, and returns the actions that they request.
+    pub fn on_contact_removed(
+        &self,
+        contact: &BareJid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_contact_removed(contact, account))
+    }
+
     /// Collects the results of all session event handlers, and skips those that panic.
     fn dispatch_session_event<T>(
         &self,

@@ -86,6 +86,15 @@ pub trait SessionEventHandler: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Called when a contact is removed from the account's roster.
+    fn on_contact_removed(
+        &self,
+        _contact: &BareJid,
+        _account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        Vec::new()
+    }
+
     /// Called when a client replies to the [`IqToClient`](crate::IqToClient) query that has this
     /// `tag`. Every feature gets this call, so a handler must ignore the tags of other features.
     fn on_client_reply(

@@ -22,7 +22,9 @@ impl Account {
         if !request.from.as_ref().is_some_and(may) {
             return step.next_effects().bounce(request, Condition::Forbidden);
         }
-        self.contacts().roster_request(request, cx, step);
+        self.with_contacts(cx, step, |contacts, step| {
+            contacts.roster_request(request, cx, step)
+        });
     }
 
     /// Whether a component may make this roster request (XEP-0356 §3).

@@ -190,3 +190,32 @@ async fn a_command_does_not_call_a_held_message_sent_or_a_mistyped_name_banned()
         "{warning}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_contact_is_a_stranger_although_the_user_has_written_first() {
+    let mut server = start().await;
+    let (mut juliet, _) = juliet(&server).await;
+    for name in ["romeo", "paris"] {
+        let item = |more| {
+            format!("<query xmlns='jabber:iq:roster'><item jid='{name}@localhost'{more}/></query>")
+        };
+        ask(&mut juliet, "set", JULIET, &item("")).await;
+        send(&mut juliet, &message(&format!("{name}@localhost"), "hello")).await;
+        if name == "romeo" {
+            ask(&mut juliet, "set", JULIET, &item(" subscription='remove'")).await;
+        } else {
+            run(&server, "roster remove juliet@localhost paris@localhost");
+        }
+    }
+    send(&mut juliet, &message("nurse@localhost", "hello")).await;
+    drop(juliet);
+    for _ in 0..2 {
+        for (name, is_refused) in [("romeo", true), ("paris", true), ("nurse", false)] {
+            let mut client = server.log_in(name, "desk").await.unwrap();
+            let answers = send(&mut client, &message(JULIET, "again")).await;
+            assert_eq!(answers.contains("policy-violation"), is_refused, "{name}");
+        }
+        server.terminate().await.unwrap();
+        server.restart().await.unwrap();
+    }
+}

@@ -89,7 +89,7 @@ impl Correspondents {
         store(all, writes, account)
     }
 
-    /// Removes a deleted account, so that the next owner of its name is a stranger.
+    /// Makes an address a stranger again: a removed contact, or the name of a deleted account.
     pub(super) fn forget(removed: &BareJid, account: AccountView<'_>) -> Vec<FeatureAction> {
         let mut all: Self = account.feature_state.get().cloned().unwrap_or_default();
         let Some((name, _)) = all.0.remove_entry(removed.as_str()) else {

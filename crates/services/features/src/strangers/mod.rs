@@ -126,6 +126,14 @@ impl SessionEventHandler for StrangerFilter {
     ) -> Vec<FeatureAction> {
         Correspondents::forget(removed, account)
     }
+
+    fn on_contact_removed(
+        &self,
+        contact: &BareJid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        Correspondents::forget(contact, account)
+    }
 }
 
 impl StrangerPolicy for StrangerFilter {

@@ -186,6 +186,8 @@ impl ContactHandler<'_> {
         write.on_success = then;
         step.write(write);
         self.record_pre_approval(Some(&item), &blank(item.jid.clone()), step);
+        let forgotten = cx.env.features.on_contact_removed(jid, self.view(cx));
+        self.orders.push((forgotten, None));
     }
 
     /// Ends the subscriptions with a removed contact (§2.5.2).
