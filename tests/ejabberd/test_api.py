@@ -117,7 +117,7 @@ class Api(Comparison):
         self.api("check_account", **ALICE)
         self.api("change_password", **ALICE, newpass=PASSWORD)
         self.api("check_password", **ALICE, password=PASSWORD)
-        self.api("ban_account", **NOBODY, reason="spam")
+        self.api("ban_account", Only(["api: 200 0"], ["api: 200 1"]), **NOBODY, reason="spam")
 
     def test_sessions(self):
         self.online("alice", "bob")

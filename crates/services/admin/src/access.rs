@@ -12,6 +12,9 @@ use subtle::ConstantTimeEq;
 
 use crate::operation::OperationSpec;
 
+/// The start of every generated token.
+pub const TOKEN_PREFIX: &str = "rookery-";
+
 /// Minimum token length; a shorter one could be guessed.
 const MIN_TOKEN_LENGTH: usize = 32;
 
@@ -239,7 +242,7 @@ impl AdminTokens {
 pub fn new_token() -> Result<(String, String), getrandom::Error> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)?;
-    let token = format!("rookery-{}", HEXLOWER.encode(&random));
+    let token = format!("{TOKEN_PREFIX}{}", HEXLOWER.encode(&random));
     let hash = HEXLOWER.encode(&hash(&token));
     Ok((token, hash))
 }

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use rookery_admin::{AdminCaller, AdminError, AdminOperations, AnyOperation, JsonFields};
+use rookery_admin::{
+    AdminCaller, AdminError, AdminOperations, AnyOperation, ErrorCode, JsonFields,
+};
 use rookery_stanza::date;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
 use crate::commands::VcardLocks;
-use crate::error::CommandResult;
+use crate::error::{CommandResult, Translate as _, UNKNOWN_HOST};
 
 /// Maximum operations that one command runs at a time.
 pub(crate) const CONCURRENT_OPERATIONS: usize = 8;
@@ -31,11 +33,15 @@ impl Call {
             Value::Object(fields) => fields,
             _ => JsonFields::new(),
         };
-        Ok(self
+        let answer = self
             .operations
             .perform(&self.caller, operation, fields)
-            .await?
-            .into())
+            .await?;
+        // ejabberd's results have no place to say that they are incomplete.
+        if let Some(nodes) = answer.get("missing_nodes").filter(|it| it.get(0).is_some()) {
+            return Err(AdminError::failed(format!("the nodes {nodes} do not answer")).into());
+        }
+        Ok(answer.into())
     }
 
     /// Fails unless the caller's role allows an operation, for a command that may turn out not to need it.
@@ -45,6 +51,15 @@ impl Call {
         }
         // The executor refuses it, and writes the audit line.
         self.perform(name, Value::Null).await.map(drop)
+    }
+
+    /// Fails unless the domain of a JID is a served host. Only there does a missing account mean that its data is gone.
+    pub(crate) async fn check_host_of(&self, jid: &str) -> CommandResult<()> {
+        let host = json!({ "host": jid.rsplit('@').next() });
+        let listed = self.perform("list_hosts", host).await;
+        listed
+            .reword(ErrorCode::HostNotFound, UNKNOWN_HOST)
+            .map(drop)
     }
 
     /// The time in Unix milliseconds.

@@ -13,6 +13,9 @@ pub(crate) const NO_ACCOUNT: &[ErrorCode] = &[
     ErrorCode::HostNotFound,
 ];
 
+/// ejabberd's message for a domain that is not served.
+pub(crate) const UNKNOWN_HOST: &str = "Unknown virtual host";
+
 /// Why a command was not carried out.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

@@ -423,3 +423,54 @@ async fn every_node_reaches_the_same_sessions_and_rooms() {
         done(api, "unsubscribe_room?ROOM&USER").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_misses_its_target_is_no_success() {
+    let server = start().await;
+    done(&server, "create_room?ROOM&host=HOST").await;
+    done(
+        &server,
+        "srg_create?group=g&host=HOST&label=g&description=g",
+    )
+    .await;
+    for host in ["conference.localhost", "mistyped.example"] {
+        for path in [
+            format!("remove_mam_for_user?user=hall&host={host}"),
+            format!("remove_mam_for_user_with_peer?user=hall&host={host}&with=bob@HOST"),
+            format!("delete_rosteritem?localuser=hall&localhost={host}&USER"),
+            format!("kick_user?user=hall&host={host}"),
+            format!("kick_session?user=hall&host={host}&resource=pc"),
+        ] {
+            assert_eq!(get(&server, "admin", &path).await.0, 400, "{path}");
+        }
+    }
+    for path in [
+        "oauth_revoke_token?token=rookery-0123",
+        "send_direct_invitation?ROOM&users=HOST",
+    ] {
+        assert_eq!(get(&server, "admin", path).await.0, 400, "{path}");
+    }
+    for path in [
+        "ban_account?user=nobody&host=HOST",
+        "srg_user_del?USER&group=mistyped&grouphost=HOST",
+        "srg_user_del?user=bob&host=mistyped.example&group=g&grouphost=HOST",
+        "send_message?type=chat&from=bot@HOST&to=nobody@HOST&body=x",
+        "send_direct_invitation?ROOM&users=bob@HOST:nobody@HOST",
+    ] {
+        assert_eq!(get(&server, "admin", path).await, (200, json!(1)), "{path}");
+    }
+    let message = json!({ "from": "localhost", "to": "nobody@localhost", "body": "x" });
+    assert_eq!(
+        request(&server, "admin", "send_message", &message).await.0,
+        409
+    );
+
+    // Backends clean up after `unregister`.
+    let removed = get(&server, TENANT, "remove_mam_for_user?user=nobody&host=HOST").await;
+    assert_eq!(removed, (200, json!("MAM archive removed")));
+    done(
+        &server,
+        "delete_rosteritem?localuser=nobody&localhost=HOST&USER",
+    )
+    .await;
+}

@@ -6,7 +6,7 @@ use rookery_stanza::{
     BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaError, StanzaType, ns,
 };
 
-use super::messages::{has_rooms, message_id, post, send_for_user};
+use super::messages::{check_recipient, has_rooms, message_id, post, send_for_user};
 use super::prelude::*;
 use crate::user_session::check_no_error;
 
@@ -49,6 +49,7 @@ pub(super) async fn send(cx: &OperationContext<'_>, from: &Jid, stanza: Stanza) 
             "a room can send only normal, chat and headline messages",
         ));
     }
+    check_recipient(cx, &stanza).await?;
     let is_for_room = matches!(stanza.kind, StanzaType::Message(_)) && has_rooms(cx, to.domain());
     if needs_session(&stanza, from, &to) && is_account(cx, &sender).await? {
         // The session must get a room's error. Only an invitation shows this address, and a full JID may be an occupant's.

@@ -5,6 +5,7 @@ use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType, ns};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 use crate::user_session::{check_no_error, random_id};
 
 /// Send a message as an account or as a host.
@@ -271,16 +272,31 @@ async fn check_not_held(
     Ok(())
 }
 
+/// Fails if a message is for a missing local account. This is for senders whose bounces the caller would not get.
+pub(super) async fn check_recipient(cx: &OperationContext<'_>, stanza: &Stanza) -> AdminResult<()> {
+    let (StanzaType::Message(_), Some(to)) = (stanza.kind, &stanza.to) else {
+        return Ok(());
+    };
+    // An anonymous login has no account.
+    let needs_account = (cx.node()?.hosts.get().get(to.domain())).is_some_and(|it| !it.anonymous);
+    if needs_account && to.local().is_some() && !cx.accounts.exists(to.bare_str()).await? {
+        return Err(
+            ErrorCode::AccountNotFound.refuse(format!("there is no account {}", to.bare_str()))
+        );
+    }
+    Ok(())
+}
+
 async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
     let id = stanza.id.as_deref().unwrap_or_default().to_owned();
     if from.local().is_none() {
         let host = cx.host(from.as_str())?;
-        cx.admit(host.as_str()).await?;
         let stanza = stanza.with_from(host.to_jid());
         if rookery_delivery::is_reload_notice(&stanza) {
             return Err(AdminError::invalid("xml", "is reserved for the server"));
         }
-        cx.router()?.send(vec![stanza]).await;
+        check_recipient(cx, &stanza).await?;
+        cx.send_without_session(host.as_str(), stanza).await?;
         return Ok(Sent {
             id,
             replies: Vec::new(),

@@ -202,6 +202,7 @@ impl Operation for Disconnect {
                 format!("must have at most {MAX_REASON_BYTES} bytes, and no control characters");
             return Err(AdminError::invalid("reason", problem));
         }
+        cx.host(self.jid.0.domain())?;
         let plain = self.reason.is_some().then(|| Self {
             jid: self.jid.clone(),
             reason: None,

@@ -2,8 +2,7 @@
 
 use super::prelude::*;
 use super::random_text;
-
-const UNKNOWN_HOST: &str = "Unknown virtual host";
+use crate::error::UNKNOWN_HOST;
 
 pub(super) async fn register(call: &Call) -> CommandResult<Reply> {
     let password = call.arguments.text("password")?;
@@ -55,15 +54,7 @@ pub(super) async fn registered_users(call: &Call) -> CommandResult<Reply> {
 
 /// Fails unless the argument `host` is served.
 pub(super) async fn check_host(call: &Call) -> CommandResult<()> {
-    let hosts = call
-        .perform(
-            "list_hosts",
-            json!({ "host": call.arguments.text("host")? }),
-        )
-        .await;
-    hosts
-        .reword(ErrorCode::HostNotFound, UNKNOWN_HOST)
-        .map(drop)
+    call.check_host_of(call.arguments.text("host")?).await
 }
 
 pub(super) async fn check_account(call: &Call) -> CommandResult<Reply> {
@@ -111,7 +102,7 @@ pub(super) async fn ban_account(call: &Call) -> CommandResult<Reply> {
             .await
             .unless(NO_ACCOUNT);
         // A directory's account has no password here, and gets a real ban.
-        if replaced.unless(&[ErrorCode::Refused])?.is_some() {
+        if replaced.unless(&[ErrorCode::Refused])?.flatten().is_some() {
             return Ok(Reply::DONE);
         }
     }

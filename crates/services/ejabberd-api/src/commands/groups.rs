@@ -65,7 +65,7 @@ pub(super) async fn srg_user_add(call: &Call) -> CommandResult<Reply> {
 }
 
 pub(super) async fn srg_user_del(call: &Call) -> CommandResult<Reply> {
-    set_member(call, false).await.map(|_| Reply::DONE)
+    Ok(Reply::Code(set_member(call, false).await?))
 }
 
 /// Returns false if the group or the account does not exist.

@@ -16,9 +16,14 @@ pub(super) async fn remove_mam_for_user_with_peer(call: &Call) -> CommandResult<
 }
 
 async fn clear(call: &Call, peer: Option<&str>) -> CommandResult<Reply> {
-    let request = json!({ "jid": call.arguments.user()?, "peer": peer });
+    let jid = call.arguments.user()?;
+    let cleared = call
+        .perform("clear_history", json!({ "jid": jid, "peer": peer }))
+        .await;
     // Backends also call it after `unregister`.
-    (call.perform("clear_history", request).await).unless(&[ErrorCode::AccountNotFound])?;
+    if cleared.unless(&[ErrorCode::AccountNotFound])?.is_none() {
+        call.check_host_of(&jid).await?;
+    }
     Ok(Reply::Json("MAM archive removed".into()))
 }
 

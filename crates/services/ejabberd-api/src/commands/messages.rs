@@ -83,21 +83,22 @@ pub(super) async fn send_direct_invitation(call: &Call) -> CommandResult<Reply> 
             .into_iter()
             .map(|it| parse_jid("users", it)),
     )?;
-    users.retain(|it| it.local().is_some() && !present.contains(it.bare_str()));
+    if users.iter().any(|it| it.local().is_none()) {
+        return Err(invalid("users", "must have users, not domains"));
+    }
+    users.retain(|it| !present.contains(it.bare_str()));
     let (jid, message) = (
         &jid,
         &Stanza::message(MessageType::Normal).with_payload(invitation),
     );
-    let invite = |user| async move {
-        send(call, jid, message.clone().with_to(user))
-            .await
-            .map(drop)
-    };
-    stream::iter(users)
-        .map(Ok)
-        .try_for_each_concurrent(CONCURRENT_OPERATIONS, invite)
+    let replies: Vec<_> = stream::iter(users)
+        .map(|user| send(call, jid, message.clone().with_to(user)))
+        .buffer_unordered(CONCURRENT_OPERATIONS)
+        .try_collect()
         .await?;
-    Ok(Reply::DONE)
+    Ok(Reply::Code(
+        replies.iter().all(|it| matches!(it, Reply::Code(true))),
+    ))
 }
 
 fn parse_stanza(call: &Call) -> CommandResult<Stanza> {

@@ -55,6 +55,7 @@ pub(super) async fn delete_rosteritem(call: &Call) -> CommandResult<Reply> {
         .unless(NO_ACCOUNT)
     {
         Err(error) if error.condition.as_deref() != Some("item-not-found") => Err(error),
+        Ok(None) => call.check_host_of(&jid).await.map(|()| Reply::DONE),
         _ => Ok(Reply::DONE),
     }
 }

@@ -1,5 +1,7 @@
 //! Commands for login tokens.
 
+use rookery_admin::access::TOKEN_PREFIX;
+
 use super::prelude::*;
 
 /// The scope of a token with which a client logs in.
@@ -23,7 +25,14 @@ pub(super) async fn oauth_issue_token(call: &Call) -> CommandResult<Reply> {
 }
 
 pub(super) async fn oauth_revoke_token(call: &Call) -> CommandResult<Reply> {
-    let request = json!({ "token": call.arguments.text("token")? });
+    let token = call.arguments.text("token")?;
+    if token.starts_with(TOKEN_PREFIX) {
+        return Err(invalid(
+            "token",
+            "is for this API; revoke it with `rookery token revoke`",
+        ));
+    }
+    let request = json!({ "token": token });
     let revoked = call.perform("revoke_login_token", request).await;
     revoked.unless(&[ErrorCode::NotFound])?;
     Ok(Reply::Json("".into()))

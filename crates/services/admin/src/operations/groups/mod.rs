@@ -223,12 +223,21 @@ impl Operation for RemoveGroupMembers {
     const SPEC: OperationSpec = OperationSpec::write("remove_group_members", "done", SUPPORT)
         .host_field("host")
         .command("group", "remove")
-        .message("removed from {group}");
+        .message("no longer in {group}");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
+        let host = &cx.host(&self.host)?;
+        if let Some(BareAddress(member)) = self
+            .members
+            .iter()
+            .find(|it| it.0.domain() != host.domain())
+        {
+            let problem = format!("{member} is not the JID of an account of {host}");
+            return Err(ErrorCode::AccountNotFound.refuse_field("members", problem));
+        }
         edit(
             cx,
-            &cx.host(&self.host)?,
+            host,
             &self.group,
             Box::new(|groups| {
                 let group = groups.get_mut(&self.group).ok_or_else(unknown)?;
