@@ -3,7 +3,7 @@
 import asyncio
 
 from people import Meeting
-from stage import LOOPBACK, Rookery
+from stage import LOOPBACK, Authority, Rookery
 
 
 class Ends(Meeting):
@@ -12,6 +12,7 @@ class Ends(Meeting):
     async def asyncSetUp(self):
         await super().asyncSetUp()
         self.capulet, self.montague, names, authority = self.two_servers()
+        self.authority = authority
         self.capulet.set_up(names, authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
         self.montague.set_up(names, authority, ["romeo"], LOOPBACK)
         self.juliet, self.romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
@@ -50,6 +51,29 @@ class Ends(Meeting):
         while (said := (await self.juliet.hear("groupchat"))["body"]) == "good night":
             pass
         self.assertEqual(said, "alone")
+
+    async def until_closed(self, server: Rookery, domain: str) -> None:
+        async with asyncio.timeout(30):
+            while await asyncio.to_thread(server.streams, domain):
+                await asyncio.sleep(0.1)
+
+    async def test_open_streams_end_when_dialback_is_switched_off(self):
+        await self.befriend(self.juliet, self.romeo)
+        config = self.montague.config
+        config.write_text(config.read_text() + "dialback = false\n")
+        await self.until_closed(self.montague, "capulet.example")
+        self.juliet.send_message(self.romeo.boundjid.bare, "hist")
+        self.assertEqual((await self.juliet.hear())["type"], "error")
+
+    async def test_open_streams_end_when_their_authority_is_removed_rfc6120_s13_7_2_3(self):
+        await self.befriend(self.juliet, self.romeo)
+        folder = self.capulet.directory / "another"
+        folder.mkdir()
+        Authority(folder, "another").certificate.replace(self.authority.certificate)
+        await self.until_closed(self.capulet, "montague.example")
+        # Dialback is still allowed.
+        self.romeo.send_message(self.juliet.boundjid.bare, "hist")
+        self.assertEqual((await self.juliet.hear())["body"], "hist")
 
     async def test_dialback_is_switched_off_for_one_domain(self):
         config = self.montague.config

@@ -160,6 +160,7 @@ mod tests {
             sessions: 20 / id,
             leaving: 0,
             clients_return: false,
+            tls_error: None,
         };
         let cluster = Cluster {
             id: "5f".to_owned(),

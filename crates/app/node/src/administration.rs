@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use rookery_admin::ClusterControl;
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeReplicationStatus, ProposeError};
@@ -51,9 +52,13 @@ impl ClusterControl for ClusterAdmin {
                 sessions: sessions.copied().unwrap_or_default(),
                 leaving: progress.map_or(0, |progress| progress.sessions_to_move),
                 clients_return: progress.is_some_and(|it| it.clients_return),
+                tls_error: None,
             }
         };
         let members = node.table().members();
+        let mut nodes: Vec<_> = members.iter().map(seen).collect();
+        let silent = nodes.iter_mut().filter(|it| !it.responds());
+        join_all(silent.map(|it| async { it.tls_error = node.tls_error(&it.address).await })).await;
         Cluster {
             id: node.cluster().to_owned(),
             seen_by: node.id().0,
@@ -65,7 +70,7 @@ impl ClusterControl for ClusterAdmin {
                 .max()
                 .unwrap_or_default(),
             shut,
-            nodes: members.iter().map(seen).collect(),
+            nodes,
         }
     }
 

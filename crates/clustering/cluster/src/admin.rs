@@ -149,6 +149,11 @@ impl ClusterNode {
             .collect()
     }
 
+    /// The error with which this node or the one at `address` refuses a TLS handshake.
+    pub async fn tls_error(&self, address: &str) -> Option<String> {
+        self.member.peers.resolver.dialer.tls_error(address).await
+    }
+
     /// Transfers leadership to a voter.
     ///
     /// # Errors

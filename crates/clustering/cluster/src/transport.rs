@@ -3,14 +3,19 @@
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt, TryFutureExt, stream};
+use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
+use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, stream};
 use hyper_util::rt::TokioIo;
 use rookery_lifecycle::handle_accept;
 use rookery_tls::{NodeTls, NodeTlsStream};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
+use tonic::transport::server::{Connected, TcpConnectInfo};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 /// Timeout for connecting, including the lookup and the handshake.
@@ -24,6 +29,15 @@ const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 
 /// Minimum interval between log lines about failed handshakes.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Timeout for finding out whether TLS is the reason why a node does not answer.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A TLS connection that breaks as soon as the peer's certificate is no longer trusted.
+pub(crate) struct TrustedStream {
+    stream: NodeTlsStream,
+    refusal: Fuse<BoxFuture<'static, io::Error>>,
+}
 
 /// Connects to other nodes. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +56,21 @@ impl PeerDialer {
     /// Whether connections to other nodes are plaintext, without TLS.
     pub(crate) fn is_plaintext(&self) -> bool {
         self.tls.is_none()
+    }
+
+    /// The error with which either side refuses a TLS handshake with the node at `address`.
+    pub(crate) async fn tls_error(&self, address: &str) -> Option<String> {
+        let tls = self.tls.as_ref()?;
+        let handshake = async {
+            let mut stream = tls.connect(TcpStream::connect(address).await?).await?;
+            // The peer's verdict comes in place of its first byte.
+            stream.read_u8().await
+        };
+        let error = tokio::time::timeout(DIAGNOSIS_TIMEOUT, handshake)
+            .await
+            .ok()?
+            .err()?;
+        (error.kind() == io::ErrorKind::InvalidData).then(|| error.to_string())
     }
 
     /// A channel to a socket address.
@@ -72,7 +101,10 @@ impl PeerDialer {
         };
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
             let (tls, socket) = (tls.clone(), connect(locate()));
-            async move { Ok::<_, io::Error>(TokioIo::new(tls.connect(socket.await?).await?)) }
+            async move {
+                let stream = tls.connect(socket.await?).await?;
+                Ok::<_, io::Error>(TokioIo::new(TrustedStream::new(stream, &tls)))
+            }
         }))
     }
 }
@@ -87,7 +119,7 @@ async fn connect(located: impl Future<Output = io::Result<SocketAddr>>) -> io::R
 pub(crate) fn incoming(
     listener: TcpListener,
     tls: NodeTls,
-) -> impl Stream<Item = io::Result<NodeTlsStream>> {
+) -> impl Stream<Item = io::Result<TrustedStream>> {
     let sockets = stream::unfold(listener, async |listener| {
         let accepted = handle_accept(listener.accept().await, "cluster").await;
         Some((accepted, listener))
@@ -112,12 +144,81 @@ async fn accept_tls(
     socket: TcpStream,
     from: SocketAddr,
     tls: NodeTls,
-) -> (SocketAddr, io::Result<NodeTlsStream>) {
+) -> (SocketAddr, io::Result<TrustedStream>) {
     let handshake = async {
         socket.set_nodelay(true)?;
-        tls.accept(socket).await
+        Ok(TrustedStream::new(tls.accept(socket).await?, &tls))
     };
     let shaken = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
     let late = || Err(io::Error::from(io::ErrorKind::TimedOut));
     (from, shaken.unwrap_or_else(|_| late()))
+}
+
+// === impl TrustedStream ===
+
+impl TrustedStream {
+    fn new(stream: NodeTlsStream, tls: &NodeTls) -> Self {
+        let refusal = tls.refusal_of(&stream).boxed().fuse();
+        Self { stream, refusal }
+    }
+
+    /// The stream, unless its peer is refused by now. A later refusal wakes the task.
+    fn trusted(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut NodeTlsStream>> {
+        if let Poll::Ready(error) = self.refusal.poll_unpin(cx) {
+            let peer = self.connect_info().remote_addr.map(tracing::field::display);
+            tracing::info!(peer, %error, "connection with a node closed: its certificate is no longer trusted; a new one must present a valid certificate");
+        }
+        if self.refusal.is_terminated() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
+}
+
+impl Connected for TrustedStream {
+    type ConnectInfo = TcpConnectInfo;
+
+    fn connect_info(&self) -> TcpConnectInfo {
+        self.stream.get_ref().0.connect_info()
+    }
+}
+
+impl AsyncRead for TrustedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.trusted(cx)?.poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for TrustedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.trusted(cx)?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.trusted(cx)?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.trusted(cx)?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.trusted(cx)?.poll_shutdown(cx)
+    }
 }

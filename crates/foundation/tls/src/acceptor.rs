@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use rustls::pki_types::UnixTime;
 use rustls::server::NoServerSessionStorage;
 
 use crate::error::TlsError;
 use crate::session::TlsSession;
 use crate::snapshot::CertificateSnapshot;
 use crate::store::CertificateStore;
+use crate::trust_watch::TrustWatch;
 
 /// Creates the TLS sessions for one kind of client listener. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -72,6 +74,27 @@ impl ClientTlsAcceptor {
         };
         let CachedTlsConfig { from, config } = self.cached_config(wanted)?;
         TlsSession::new(config, from)
+    }
+
+    /// Completes when a handshake would refuse the client's certificate, because it has expired, is revoked, or its CA
+    /// was removed. `None` if the client has presented none.
+    pub fn refusal_of(
+        &self,
+        session: &TlsSession,
+    ) -> Option<impl Future<Output = rustls::Error> + use<>> {
+        let (store, chain) = (&self.inner.store, session.peer_certificates());
+        let (own, others) = chain.split_first()?;
+        let (store, own, others) = (Arc::clone(store), own.clone(), others.to_vec());
+        let watch = TrustWatch::new(&store.client_trust_changes, chain);
+        Some(watch.until_refused(move || {
+            let verifier = store.snapshot().client_verifier();
+            if !verifier.offer_client_auth() {
+                return Err(rustls::CertificateError::UnknownIssuer.into());
+            }
+            verifier
+                .verify_client_cert(&own, &others, UnixTime::now())
+                .map(drop)
+        }))
     }
 
     /// Returns the cached configuration for these certificates, or builds it and evicts outdated ones.

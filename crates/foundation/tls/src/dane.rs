@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_lifecycle::ReloadableSettings;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
 use rustls::{Error, RootCertStore};
@@ -147,7 +148,7 @@ impl PeerCertificateChain {
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
         Ok(Self {
-            pkix_verifier,
+            pkix_verifier: ReloadableSettings::new(pkix_verifier),
             ..self.clone()
         })
     }
@@ -181,7 +182,7 @@ mod tests {
         PeerCertificateChain {
             chain: vec![own.der().clone(), root.der().clone()],
             unsupported: None,
-            pkix_verifier: pkix_verifier.build().unwrap(),
+            pkix_verifier: ReloadableSettings::new(pkix_verifier.build().unwrap()),
             provider,
         }
     }

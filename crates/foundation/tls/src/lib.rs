@@ -8,6 +8,7 @@
 //! * [`S2sTls`] secures server-to-server streams.
 //! * [`client_config`] and [`libpq_client_config`] secure connections to a database.
 //! * [`NodeTls`] provides mutual TLS between cluster nodes.
+//! * [`TrustWatch`] keeps a connection from outliving its certificate.
 //! * [`server_end_point`] and [`xmpp_addresses`] extract the certificate data that SASL needs.
 //!
 //! This crate does not know what a stream is: it never looks at the plaintext.
@@ -34,6 +35,7 @@ mod session;
 mod snapshot;
 mod source;
 mod store;
+mod trust_watch;
 mod uploaded;
 mod warnings;
 mod watch;
@@ -58,6 +60,7 @@ pub use servers::{PeerCertificateChain, PeerCertificateError, S2sTls};
 pub use session::{TlsSession, TlsSessionInfo};
 pub use source::to_ascii_host;
 pub use store::{CertificateInfo, CertificateReloadReport, CertificateStore};
+pub use trust_watch::TrustWatch;
 pub use uploaded::{HostCertificateStatus, UploadedCertificate};
 pub use warnings::{CertificateWarning, certificate_warnings, uncovered_services};
 pub use watch::watch;

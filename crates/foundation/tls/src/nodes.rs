@@ -11,21 +11,23 @@ use parking_lot::{Mutex, RwLock};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ResolvesServerCert;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use tokio::sync::watch;
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::certificate::{CertificateChainAndKey, CertificateFields};
-use crate::client_trust::{name_verifier, roots, trust_error};
+use crate::client_trust::{SharedClientCertVerifier, name_verifier, roots, trust_error};
 use crate::error::CertificateError;
 use crate::files::{FileContents, ReloadableFromFiles};
 use crate::source::to_ascii_host;
+use crate::trust_watch::TrustWatch;
 use crate::warnings::{self, CertificateWarning};
 
 /// The name of the configuration table for TLS between nodes.
@@ -43,6 +45,7 @@ pub struct NodeTlsConfig {
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,
     /// PEM file with the CAs that sign the nodes' certificates. During a CA rotation, include the old and the new one.
+    /// Removing a CA disconnects the nodes that still have its certificates.
     pub ca: Option<PathBuf>,
     /// The DNS name in the certificates of all nodes of this cluster. These CAs must issue no other certificate for
     /// it. It does not have to resolve.
@@ -55,14 +58,15 @@ pub struct NodeTls {
     inner: Arc<NodeTlsState>,
 }
 
-/// An incoming TLS connection from another node.
-pub type NodeTlsStream = server::TlsStream<TcpStream>;
+/// A TLS connection with another node.
+pub type NodeTlsStream = TlsStream<TcpStream>;
 
 struct NodeTlsState {
     provider: Arc<CryptoProvider>,
     name: ServerName<'static>,
     files: Mutex<ReloadableFromFiles<Arc<NodeRustlsConfigs>>>,
     current: RwLock<Arc<NodeRustlsConfigs>>,
+    reloads: watch::Sender<()>,
 }
 
 /// The rustls configurations for incoming and outgoing node connections.
@@ -70,6 +74,8 @@ struct NodeTlsState {
 struct NodeRustlsConfigs {
     server_config: Arc<ServerConfig>,
     client_config: Arc<ClientConfig>,
+    client_verifier: SharedClientCertVerifier,
+    server_verifier: Arc<WebPkiServerVerifier>,
     leaf: CertificateFields,
     /// Reasons why the other nodes will refuse this certificate, as of the last load.
     warnings: Vec<CertificateWarning>,
@@ -131,6 +137,7 @@ impl NodeTls {
         let inner = NodeTlsState {
             current: RwLock::new(Arc::clone(&files.value)),
             files: Mutex::new(files),
+            reloads: watch::Sender::new(()),
             provider,
             name,
         };
@@ -139,7 +146,7 @@ impl NodeTls {
         }))
     }
 
-    /// Reloads changed files for new connections. Returns `None` if nothing changed. Blocks on file I/O.
+    /// Reloads changed files. Returns `None` if nothing changed. Blocks on file I/O.
     pub(crate) fn refresh(&self, now: i64) -> Option<Result<(), CertificateError>> {
         let NodeTlsState { provider, name, .. } = &*self.inner;
         let mut files = self.inner.files.lock();
@@ -149,6 +156,7 @@ impl NodeTls {
         if matches!(refreshed, Some(Ok(()))) {
             warnings::log(TABLE, &files.value.warnings);
             *self.inner.current.write() = Arc::clone(&files.value);
+            self.inner.reloads.send_replace(());
         }
         refreshed
     }
@@ -169,7 +177,7 @@ impl NodeTls {
     /// Fails if the peer's certificate is from another CA or lacks the cluster's name.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<NodeTlsStream> {
         let config = Arc::clone(&self.current().server_config);
-        TlsAcceptor::from(config).accept(socket).await
+        Ok(TlsAcceptor::from(config).accept(socket).await?.into())
     }
 
     /// Performs the client handshake with another node. If that node rejects this node's
@@ -177,10 +185,39 @@ impl NodeTls {
     ///
     /// # Errors
     /// Fails if the peer is not a node of this cluster.
-    pub async fn connect(&self, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
+    pub async fn connect(&self, socket: TcpStream) -> io::Result<NodeTlsStream> {
         let config = Arc::clone(&self.current().client_config);
         let name = self.inner.name.clone();
-        TlsConnector::from(config).connect(name, socket).await
+        Ok(TlsConnector::from(config)
+            .connect(name, socket)
+            .await?
+            .into())
+    }
+
+    /// Completes when a handshake would refuse the peer's certificate, because it has expired or its CA was removed.
+    pub fn refusal_of(&self, stream: &NodeTlsStream) -> impl Future<Output = io::Error> + use<> {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let (tls, chain) = (self.clone(), chain.to_vec());
+        let is_incoming = matches!(stream, TlsStream::Server(_));
+        TrustWatch::new(&self.inner.reloads, &chain)
+            .until_refused(move || tls.verify(&chain, is_incoming).map_err(io::Error::other))
+    }
+
+    fn verify(&self, chain: &[CertificateDer<'_>], is_incoming: bool) -> Result<(), rustls::Error> {
+        let (own, others) = chain
+            .split_first()
+            .ok_or(rustls::Error::NoCertificatesPresented)?;
+        let (current, name, now) = (self.current(), &self.inner.name, UnixTime::now());
+        if is_incoming {
+            current
+                .client_verifier
+                .verify_client_cert(own, others, now)?;
+        } else {
+            current
+                .server_verifier
+                .verify_server_cert(own, others, name, &[], now)?;
+        }
+        Ok(())
     }
 
     fn current(&self) -> Arc<NodeRustlsConfigs> {
@@ -224,7 +261,11 @@ impl NodeRustlsConfigs {
         let resolver: Arc<dyn ResolvesServerCert> = own.clone();
         let verifier = name_verifier(Arc::clone(&authorities), name.clone(), provider)
             .map_err(|error| trust_error(ca, &error))?;
-        let findings = refusal(&pair, &authorities, name, provider).map(|reason| CertificateWarning {
+        let server_verifier =
+            WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(provider))
+                .build()
+                .map_err(|error| trust_error(ca, &error))?;
+        let findings = refusal(&pair, &server_verifier, name).map(|reason| CertificateWarning {
             is_certain: true,
             path: certificate.clone(),
             text: format!(
@@ -234,11 +275,11 @@ impl NodeRustlsConfigs {
         });
         let mut server_config = ServerConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::clone(&verifier))
             .with_cert_resolver(resolver);
         let mut client_config = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&[&TLS13])?
-            .with_root_certificates(authorities)
+            .with_webpki_verifier(Arc::clone(&server_verifier))
             .with_client_cert_resolver(own);
         server_config.alpn_protocols = vec![HTTP2.to_vec()];
         client_config.alpn_protocols = vec![HTTP2.to_vec()];
@@ -248,6 +289,8 @@ impl NodeRustlsConfigs {
         Ok(Self {
             server_config: Arc::new(server_config),
             client_config: Arc::new(client_config),
+            client_verifier: verifier,
+            server_verifier,
             leaf: pair.leaf,
             warnings: findings.into_iter().collect(),
         })
@@ -257,14 +300,10 @@ impl NodeRustlsConfigs {
 /// Why a cluster node that trusts these CAs would refuse this certificate. `None` if it would accept it.
 fn refusal(
     pair: &CertificateChainAndKey,
-    authorities: &Arc<RootCertStore>,
+    verifier: &WebPkiServerVerifier,
     name: &ServerName<'static>,
-    provider: &Arc<CryptoProvider>,
 ) -> Option<String> {
     let (own, others) = pair.certified.cert.split_first()?;
-    let verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(authorities), Arc::clone(provider));
-    let verifier = verifier.build().ok()?;
     let verified = verifier.verify_server_cert(own, others, name, &[], UnixTime::now());
     let issuer = &pair.leaf.issuer;
     match verified {

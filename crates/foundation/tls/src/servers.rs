@@ -8,6 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use rookery_lifecycle::ReloadableSettings;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -16,13 +18,16 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SignatureScheme};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use crate::client_trust::{roots, trust_error};
 use crate::error::CertificateError;
+use crate::files::{FileContents, ReloadableFromFiles};
 use crate::peer_verifier::S2sHandshakeVerifier;
 use crate::source::to_ascii_host;
 use crate::store::CertificateStore;
+use crate::trust_watch::TrustWatch;
 
 /// The application protocol of streams between servers (XEP-0368 §3).
 const ALPN: &[u8] = b"xmpp-server";
@@ -32,7 +37,16 @@ const ALPN: &[u8] = b"xmpp-server";
 pub struct S2sTls {
     store: Arc<CertificateStore>,
     provider: Arc<CryptoProvider>,
-    pkix_verifier: Arc<WebPkiServerVerifier>,
+    authorities: Arc<PeerAuthorities>,
+}
+
+/// The CAs that are trusted for other servers.
+#[derive(Debug)]
+pub(crate) struct PeerAuthorities {
+    /// Has no path for the system's CAs.
+    file: Mutex<ReloadableFromFiles<Arc<WebPkiServerVerifier>>>,
+    current: ReloadableSettings<Arc<WebPkiServerVerifier>>,
+    changes: watch::Sender<()>,
 }
 
 /// The certificate chain that a remote server presented.
@@ -42,7 +56,7 @@ pub struct PeerCertificateChain {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     /// Why the peer's handshake signature could not be checked.
     pub(crate) unsupported: Option<Error>,
-    pub(crate) pkix_verifier: Arc<WebPkiServerVerifier>,
+    pub(crate) pkix_verifier: ReloadableSettings<Arc<WebPkiServerVerifier>>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
@@ -88,7 +102,8 @@ struct OwnCertificateResolver(Arc<CertifiedKey>);
 // === impl S2sTls ===
 
 impl S2sTls {
-    /// Creates the s2s TLS settings, which trust the CAs in the PEM file `authorities`, or else the system's CAs.
+    /// Creates the s2s TLS settings, which trust the CAs in the PEM file `authorities`, or else the system's CAs. The
+    /// store reloads that file.
     ///
     /// # Errors
     /// Fails if no CA certificate can be loaded.
@@ -97,19 +112,30 @@ impl S2sTls {
         authorities: Option<&Path>,
     ) -> Result<Self, CertificateError> {
         let provider = Arc::clone(store.provider());
-        let system = PathBuf::from("/etc/ssl/certs");
-        let path = authorities.unwrap_or(&system);
-        let trusted = trusted_roots(authorities)?;
-        let pkix_verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
-        let pkix_verifier = pkix_verifier
-            .build()
-            .map_err(|error| trust_error(path, &error))?;
+        let paths = Vec::from_iter(authorities.map(Path::to_owned));
+        let file =
+            ReloadableFromFiles::load(paths, |paths, pem| pkix_verifier(paths, pem, &provider))?;
+        let authorities = Arc::new(PeerAuthorities {
+            current: ReloadableSettings::new(Arc::clone(&file.value)),
+            file: Mutex::new(file),
+            changes: watch::Sender::new(()),
+        });
+        store.peer_authorities.lock().push(Arc::clone(&authorities));
         Ok(Self {
             store: Arc::clone(store),
             provider,
-            pkix_verifier,
+            authorities,
         })
+    }
+
+    /// Watches for the moments at which a peer must be verified again.
+    pub fn watch(&self, peer: &PeerCertificateChain) -> TrustWatch {
+        TrustWatch::new(&self.authorities.changes, &peer.chain)
+    }
+
+    /// Wakes every [watch](Self::watch), after a change of the rules for peers.
+    pub fn recheck_peers(&self) {
+        self.authorities.changes.send_replace(());
     }
 
     /// Checks that the CA file can be loaded, as [`new`](Self::new) would load it.
@@ -207,10 +233,40 @@ impl S2sTls {
         PeerCertificateChain {
             unsupported: signature.and_then(Result::err),
             chain: chain.unwrap_or_default().to_vec(),
-            pkix_verifier: Arc::clone(&self.pkix_verifier),
+            pkix_verifier: self.authorities.current.clone(),
             provider: Arc::clone(&self.provider),
         }
     }
+}
+
+impl PeerAuthorities {
+    /// Reloads the file. Returns `None` if it is unchanged. Blocks on file I/O.
+    pub(crate) fn refresh(
+        &self,
+        now: i64,
+        provider: &Arc<CryptoProvider>,
+    ) -> Option<Result<(), CertificateError>> {
+        let mut file = self.file.lock();
+        let refreshed = file.refresh(now, |paths, pem| pkix_verifier(paths, pem, provider))?;
+        Some(refreshed.map(|()| {
+            self.current.set(Arc::clone(&file.value));
+            self.changes.send_replace(());
+        }))
+    }
+}
+
+fn pkix_verifier(
+    paths: &[PathBuf],
+    pem: &FileContents,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<WebPkiServerVerifier>, CertificateError> {
+    let (path, trusted) = match paths.first() {
+        Some(path) => (path.as_path(), roots(path, pem.get(0))?),
+        None => (Path::new("/etc/ssl/certs"), system_roots()),
+    };
+    WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(provider))
+        .build()
+        .map_err(|error| trust_error(path, &error))
 }
 
 /// The authorities in this PEM file, or else those that the system trusts.
@@ -260,6 +316,7 @@ impl PeerCertificateChain {
             ServerName::try_from(to_ascii_host(domain)).map_err(|_| PeerCertificateError::Name)?;
         let verified =
             self.pkix_verifier
+                .get()
                 .verify_server_cert(own, others, &name, &[], UnixTime::now());
         verified.map(drop).map_err(PeerCertificateError::Invalid)
     }

@@ -4,6 +4,7 @@ use std::io::{BufRead, Write};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use rustls::pki_types::CertificateDer;
 use rustls::{HandshakeKind, ProtocolVersion, ServerConfig, ServerConnection};
 
 use crate::client_identity::xmpp_addresses;
@@ -175,10 +176,14 @@ impl TlsSession {
         }
     }
 
+    pub(crate) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
+    }
+
     /// The parameters negotiated in the handshake.
     pub fn info(&self) -> TlsSessionInfo {
         let sni = self.connection.server_name();
-        let peer = self.connection.peer_certificates().unwrap_or_default();
+        let peer = self.peer_certificates();
         TlsSessionInfo {
             version: self.version(),
             cipher: self

@@ -11,6 +11,7 @@ use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
 
 use crate::acceptor::ClientTlsAcceptor;
 use crate::certificate::CertificateChainAndKey;
@@ -20,6 +21,7 @@ use crate::error::CertificateError;
 use crate::files::ReloadableFromFiles;
 use crate::metrics::{CertificateMetrics, CertificateReloadResult};
 use crate::nodes::{self, NodeTls};
+use crate::servers::PeerAuthorities;
 use crate::snapshot::CertificateSnapshot;
 use crate::source::{ConfiguredCertificate, pair_paths, to_ascii_host};
 use crate::uploaded::{HostCertificateStatus, UploadedCertificate};
@@ -33,6 +35,10 @@ pub struct CertificateStore {
     metrics: CertificateMetrics,
     files: Mutex<CertificateFiles>,
     current: RwLock<Arc<CertificateSnapshot>>,
+    /// Signals that the CAs or revocation lists for clients may have changed.
+    pub(crate) client_trust_changes: watch::Sender<()>,
+    /// The CAs of each [`S2sTls`](crate::S2sTls).
+    pub(crate) peer_authorities: Mutex<Vec<Arc<PeerAuthorities>>>,
 }
 
 /// Summary of a loaded certificate, for operators.
@@ -77,6 +83,7 @@ struct CertificateFiles {
 }
 
 const CLIENT_TRUST: &str = "tls.client_ca";
+const PEER_TRUST: &str = "authorities";
 
 /// Builds the crypto provider, with the cipher suites in the server's order of preference.
 ///
@@ -109,6 +116,8 @@ impl CertificateStore {
             min_version: default.min_version,
             current,
             files: Mutex::new(files),
+            client_trust_changes: watch::Sender::new(()),
+            peer_authorities: Mutex::default(),
             metrics: CertificateMetrics::new(registry),
             provider,
             clock,
@@ -145,10 +154,12 @@ impl CertificateStore {
         let mut new = CertificateFiles::load(default, hosts, &self.provider)?;
         new.uploaded.clone_from(&files.uploaded);
         *self.current.write() = Arc::new(new.snapshot()?);
+        self.client_trust_changes.send_replace(());
         new.nodes = files.nodes.take();
-        // `[cluster.tls]` is not reloaded here. If its files were invalid before, keep them marked as invalid.
-        new.invalid_tables
-            .extend(files.invalid_tables.take(nodes::TABLE));
+        // These files are not reloaded here. If they were invalid before, keep them marked as invalid.
+        for table in [nodes::TABLE, PEER_TRUST] {
+            new.invalid_tables.extend(files.invalid_tables.take(table));
+        }
         *files = new;
         self.report_loaded(&files);
         Ok(())
@@ -221,12 +232,18 @@ impl CertificateStore {
         if let Some(nodes) = &files.nodes {
             report.add(nodes::TABLE, nodes.refresh(self.now()));
         }
+        for authorities in &*self.peer_authorities.lock() {
+            report.add(PEER_TRUST, authorities.refresh(self.now(), &self.provider));
+        }
         if !report.changed.is_empty() {
             match files.snapshot() {
                 Ok(loaded) => *self.current.write() = Arc::new(loaded),
                 Err(error) => report.refused.push(("tls".to_owned(), error)),
             }
             self.update_expiry_metrics(&files);
+        }
+        if report.changed.iter().any(|it| it == CLIENT_TRUST) {
+            self.client_trust_changes.send_replace(());
         }
         report.log_and_count(&self.metrics);
         self.update_reload_status(&mut files, &report);

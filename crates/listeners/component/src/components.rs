@@ -102,7 +102,7 @@ impl ComponentRegistry {
         }
     }
 
-    /// Replaces the secrets, and returns how many changed. Open streams are unaffected.
+    /// Replaces the secrets, and returns how many changed. Streams that used an old one end.
     ///
     /// Components that are not listed keep their secret, and unknown names are ignored.
     pub fn change_secrets(
@@ -115,8 +115,9 @@ impl ComponentRegistry {
                 .filter(|ComponentDefinition { name, secret, .. }| {
                     let component = self.inner.by_name.get(name);
                     component.is_some_and(|component| {
-                        let mut known = component.secret.lock();
-                        let before = std::mem::replace(&mut *known, secret.clone());
+                        let before =
+                            std::mem::replace(&mut *component.secret.lock(), secret.clone());
+                        component.outbox.lock().wake();
                         before != *secret
                     })
                 });

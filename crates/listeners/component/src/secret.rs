@@ -1,21 +1,22 @@
 //! A component's shared secret, and the handshake that proves it (XEP-0114 §3).
 
 use std::fmt;
+use std::sync::Arc;
 
 use sha1::{Digest as _, Sha1};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-/// The secret that a component shares with the server. Its `Debug` output hides it.
+/// The secret that a component shares with the server. Cheap to clone. Its `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct ComponentSecret(Zeroizing<String>);
+pub struct ComponentSecret(Arc<Zeroizing<String>>);
 
 // === impl ComponentSecret ===
 
 impl ComponentSecret {
     /// Wraps a secret.
     pub fn new(text: &str) -> Self {
-        Self(Zeroizing::new(text.to_owned()))
+        Self(Arc::new(Zeroizing::new(text.to_owned())))
     }
 
     /// Whether `handshake` is the lowercase hexadecimal SHA-1 of the stream id and the secret. Compares in constant

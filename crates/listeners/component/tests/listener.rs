@@ -292,7 +292,7 @@ fn handshake_cannot_be_replayed_on_another_stream() {
 }
 
 #[test]
-fn changed_secret_applies_to_new_connections_only() {
+fn a_changed_secret_ends_the_stream_that_used_the_old_one() {
     run(
         |_| {},
         |fixture| {
@@ -303,14 +303,15 @@ fn changed_secret_applies_to_new_connections_only() {
                 greeting: Vec::new(),
             };
             assert_eq!(fixture.components.change_secrets([secret(SECRET)]), 0);
+            fixture.deliver(1).unwrap();
+            before.until("/>");
             assert_eq!(
                 fixture
                     .components
                     .change_secrets([secret("battery staple")]),
                 1
             );
-            fixture.deliver(1).unwrap();
-            before.until("/>");
+            assert!(before.until("</stream:stream>").contains("<reset"));
             let (mut old, id) = fixture.greet();
             old.send(&handshake(&id, SECRET));
             assert!(old.rest().contains("<not-authorized"));

@@ -35,7 +35,8 @@ pub struct FederationConfig {
     /// `*.example.org`.
     #[schemars(extend("x-reload" = true))]
     pub require_certificate: Vec<String>,
-    /// PEM file with the certificate authorities trusted for s2s. If unset, the system's trust store is used.
+    /// PEM file with the certificate authorities trusted for s2s, reloaded when it changes. If unset, the system's trust
+    /// store is used.
     pub authorities: Option<PathBuf>,
     /// Domains to federate with, such as `example.org` or `*.example.org`. If empty, every domain
     /// that is not in `deny` is allowed.

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use hickory_resolver::net::NetError;
 use rookery_delivery::UnreachableReason;
 use rookery_stanza::{Condition, StreamCondition};
-use rookery_tls::{PeerCertificateChain, PeerCertificateError};
+use rookery_tls::{PeerCertificateError, TrustWatch};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -24,7 +24,7 @@ use crate::pair::DomainPair;
 use crate::read_buffer::AdaptiveReadBuffer;
 use crate::resolver::{ConnectTarget, ServerLookupError};
 use crate::socket::BufferedTlsSocket;
-use crate::stream::{DialbackRequest, S2sStream};
+use crate::stream::{CertificateDomainCheckFn, DialbackRequest, S2sStream};
 use crate::targets::ConnectTargetQueue;
 
 /// Delay between connection attempts to a server's addresses (Happy Eyeballs, RFC 8305 §5).
@@ -40,7 +40,8 @@ const NEGOTIATION_TIMEOUT_PER_SERVER: Duration = Duration::from_secs(10);
 /// An outbound TLS connection whose stream negotiation has succeeded.
 pub(crate) struct NegotiatedConnection {
     pub(crate) socket: TlsStream<TcpStream>,
-    identity: PeerCertificateChain,
+    trust: TrustWatch,
+    proof: CertificateDomainCheckFn,
     pub(crate) negotiation: OutboundNegotiation,
     pub(crate) step: OutboundNegotiationStep,
 }
@@ -100,16 +101,15 @@ pub(crate) async fn open(
     .await?;
     let NegotiatedConnection {
         socket,
-        identity,
+        trust,
+        proof,
         negotiation: opening,
         ..
     } = talked;
-    let stream = opening.finish(Box::new(move |domain| {
-        identity.verify_domain(domain).is_ok()
-    }));
+    let stream = opening.finish(proof);
     // `finish` returns `None` if the negotiation stopped before the stream was ready.
     let stream = stream.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset))?;
-    Ok((BufferedTlsSocket::new(socket), stream))
+    Ok((BufferedTlsSocket::new(socket, trust), stream))
 }
 
 fn log_progress(step: String) {
@@ -288,9 +288,17 @@ async fn negotiate_on_socket(
     });
     opening.secured(proven.is_ok(), &mut effects);
     let step = drive(&mut stream, &mut opening, effects).await?;
+    let trust = connector.tls.watch(&identity);
+    let (remote, host) = (remote.clone(), target.host.clone());
+    let has_tlsa = !target.tlsa_records.is_empty();
+    let proof = Box::new(move |domain: &str| {
+        let proves = |name: &str| identity.verify_domain(name).is_ok();
+        proves(domain) || domain == remote && (has_tlsa || host.as_deref().is_some_and(proves))
+    });
     Ok(NegotiatedConnection {
         socket: stream,
-        identity,
+        trust,
+        proof,
         negotiation: opening,
         step,
     })

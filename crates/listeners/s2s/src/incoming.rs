@@ -142,7 +142,7 @@ async fn serve(
     stream.secured(Box::new(move |domain| proof.verify_domain(domain).is_ok()));
     let connection = S2sConnection::accepted(
         context,
-        BufferedTlsSocket::new(socket),
+        BufferedTlsSocket::new(socket, context.connector.tls.watch(&identity)),
         stream,
         place,
         identity,

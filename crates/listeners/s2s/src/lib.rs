@@ -192,6 +192,7 @@ impl FederationService {
         self.shared().settings.set(config.clone());
         if let Some(context) = self.shared().context.get() {
             context.connector.policy.configure(config);
+            context.connector.tls.recheck_peers();
             context.connector.stream.set(server_limits(stream.clone()));
         }
     }

@@ -148,6 +148,7 @@ impl OutboundNegotiation {
     /// The established stream, if negotiation has finished. `proof` checks the peer's certificate against a domain.
     pub(crate) fn finish(self, proof: CertificateDomainCheckFn) -> Option<S2sStream> {
         let opened = NegotiatedOutboundStream {
+            is_certified: self.has_valid_peer_certificate(),
             peer_header: self
                 .peer_header
                 .filter(|_| self.state == OutboundNegotiationState::Ready)?,

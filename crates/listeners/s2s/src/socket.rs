@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rookery_tls::TrustWatch;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -31,6 +32,7 @@ pub(crate) struct BufferedTlsSocket {
     /// Whether a write has failed. The socket is still read until it closes, because the peer's
     /// last acks and its stream error may be waiting there.
     is_write_closed: bool,
+    trust: TrustWatch,
 }
 
 /// The result of one read or write on an s2s socket.
@@ -40,12 +42,14 @@ pub(crate) enum S2sSocketEvent {
     Read(BytesMut),
     /// A write or flush has finished.
     Written,
+    /// The peer may no longer be trusted.
+    TrustChanged,
 }
 
 // === impl BufferedTlsSocket ===
 
 impl BufferedTlsSocket {
-    pub(crate) fn new(stream: impl Into<TlsStream<TcpStream>>) -> Self {
+    pub(crate) fn new(stream: impl Into<TlsStream<TcpStream>>, trust: TrustWatch) -> Self {
         let stream = stream.into();
         let peer = stream.get_ref().0.peer_addr().ok();
         let (reader, writer) = tokio::io::split(stream);
@@ -57,6 +61,7 @@ impl BufferedTlsSocket {
             out: BytesMut::new(),
             is_flushed: true,
             is_write_closed: false,
+            trust,
         }
     }
 
@@ -105,6 +110,7 @@ impl BufferedTlsSocket {
         };
         tokio::select! {
             read = read, if has_room || self.is_write_closed => Ok(S2sSocketEvent::Read(read?)),
+            () = self.trust.changed() => Ok(S2sSocketEvent::TrustChanged),
             written = write, if has_more && !self.is_write_closed => {
                 self.is_write_closed = written.is_err();
                 Ok(S2sSocketEvent::Written)

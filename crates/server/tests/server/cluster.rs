@@ -228,3 +228,66 @@ async fn a_wrong_cluster_wrong_store_or_missing_raft_log_gives_a_helpful_error()
         "{message}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_ca_rotation_harms_nobody_and_cuts_off_a_node_that_misses_it() {
+    let [old, new, next] =
+        ["old", "new", "next"].map(|it| TestCertificateAuthority::new(it).unwrap());
+    let files = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(0, ServerOptions::default()).await.unwrap();
+    cluster.options.accounts = vec!["romeo".to_owned(), "juliet".to_owned()];
+    for directory in &files {
+        cluster.options.extra = certified(&old, directory.path());
+        cluster.grow().await.unwrap();
+    }
+    let nodes = &cluster.nodes;
+    let voters = "rookery_raft_members{role=\"voter\"}";
+    nodes[0].until_metric(voters, 3.0).await.unwrap();
+    let mut romeo = nodes[0].log_in("romeo", "a").await.unwrap();
+    let mut juliet = nodes[2].log_in("juliet", "a").await.unwrap();
+    juliet.become_available(0).await.unwrap();
+    let check = || nodes[0].command(&["cluster", "check"]).unwrap();
+
+    // Each step is deployed to the first `count` nodes, while messages cross the cluster.
+    let mut deploy = async |count, own, trusted: &[&TestCertificateAuthority]| {
+        for (node, directory) in nodes.iter().zip(&files).take(count) {
+            let reloads = || node.log().matches("TLS files reloaded").count();
+            let (before, staged) = (reloads(), tempfile::tempdir().unwrap());
+            certified(own, staged.path());
+            let authorities: String = trusted.iter().map(|it| it.pem()).collect();
+            std::fs::write(staged.path().join("ca.crt"), authorities).unwrap();
+            for name in ["tls.key", "tls.crt", "ca.crt"] {
+                std::fs::rename(staged.path().join(name), directory.path().join(name)).unwrap();
+            }
+            for number in (0..).take_while(|it| *it < 10 || reloads() == before) {
+                sleep(Duration::from_millis(20)).await;
+                if count == nodes.len() {
+                    let text = format!("{number}");
+                    romeo.tell("juliet@localhost", &text).await.unwrap();
+                    let heard = juliet.hear().await.unwrap();
+                    assert_eq!(heard.child("body", "jabber:client").unwrap().text(), text);
+                }
+            }
+        }
+    };
+    deploy(3, &old, &[&old, &new]).await;
+    deploy(3, &new, &[&old, &new]).await;
+    deploy(3, &new, &[&new]).await;
+    deploy(3, &new, &[&new, &next]).await;
+    assert!(check().status.success(), "{:?}", check());
+
+    deploy(2, &next, &[&new, &next]).await;
+    deploy(2, &next, &[&next]).await;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while nodes[2].get("/readyz").await.is_ok_and(|it| it.0 == 200) {
+        assert!(Instant::now() < deadline, "the node still serves");
+        sleep(Duration::from_millis(100)).await;
+    }
+    let report = check();
+    assert_eq!(report.status.code(), Some(3));
+    assert!(
+        format!("{report:?}").contains("UnknownIssuer"),
+        "{report:?}"
+    );
+}

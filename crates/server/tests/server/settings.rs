@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use rookery_testkit::{Client, Server, ServerOptions};
+use rookery_testkit::{Client, Server, ServerOptions, TestCertificateAuthority};
 
 const RELOAD_SUCCESSFUL: &str = "rookery_config_last_reload_successful{files=\"settings\"}";
 const PENDING_RESTART: &str = "rookery_config_settings_pending_restart";
@@ -122,4 +122,38 @@ async fn a_kubernetes_volume_update_is_reloaded_and_pending_restarts_are_reporte
     let expected =
         "muc.domains  (needs a restart)\n  running  nothing\n  file     [\"rooms.example\"]\n";
     assert_eq!((code, text.as_str()), (3, expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_is_disconnected_when_the_ca_of_its_certificate_is_removed() {
+    let [removed, kept] = ["removed", "kept"].map(|it| TestCertificateAuthority::new(it).unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, removed.pem() + &kept.pem()).unwrap();
+    let options = ServerOptions {
+        extra: format!("[tls]\nclient_ca = '{}'\n", file.path().display()),
+        accounts: vec!["alice".to_owned()],
+        ..ServerOptions::default()
+    };
+    let server = Server::start(options).await.unwrap();
+    let log_in = async |authority: &TestCertificateAuthority, resource| {
+        let issued = authority
+            .issue_to(&["alice@localhost".to_owned()], true)
+            .unwrap();
+        let trust = server.trust_with(&issued).unwrap();
+        let mut client = Client::connect_tls(server.c2s_tls, &trust, "localhost")
+            .await
+            .unwrap();
+        client.open("localhost").await.unwrap();
+        let auth = "<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='EXTERNAL'>=</auth>";
+        client.send(auth).await.unwrap();
+        assert_eq!(client.element().await.unwrap().name(), "success");
+        client.open("localhost").await.unwrap();
+        client.bind(resource).await.unwrap();
+        client
+    };
+    let (mut leaving, mut staying) = (log_in(&removed, "a").await, log_in(&kept, "b").await);
+    fs::write(&file, kept.pem()).unwrap();
+    let error = leaving.element().await.unwrap();
+    assert_eq!(error.children().next().unwrap().name(), "reset");
+    assert!(keeps_vcard(&mut staying).await);
 }

@@ -69,7 +69,11 @@ impl ClusterSessionTransfer {
             body: request,
             service: String::new(),
         };
-        self.view.relay(run, request).await
+        // A CA rotation breaks the connections between nodes. Repeating a request is safe (XEP-0124 §14.3).
+        match self.view.relay(run, request.clone()).await {
+            None => self.view.relay(run, request).await,
+            answer => answer,
+        }
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.

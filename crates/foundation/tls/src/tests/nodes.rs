@@ -1,9 +1,11 @@
 //! Tests of mutual TLS between cluster nodes.
 
 use std::io;
+use std::time::{Duration, SystemTime};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 use super::{Authority, CertificateAndKey, Directory};
 use crate::{NodeTls, NodeTlsConfig};
@@ -140,4 +142,55 @@ fn error_names_the_missing_cluster_tls_setting() {
         error.starts_with("cluster.tls.certificate is not set"),
         "{error}"
     );
+}
+
+/// Connects two nodes, and returns the caller's and the listener's wait for a refusal.
+async fn refusals(
+    caller: &NodeTls,
+    called: &NodeTls,
+) -> [impl Future<Output = io::Error> + use<>; 2] {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
+    let accepted = listener.accept().await.unwrap().0;
+    let (outgoing, incoming) =
+        tokio::try_join!(caller.connect(socket), called.accept(accepted)).unwrap();
+    [caller.refusal_of(&outgoing), called.refusal_of(&incoming)]
+}
+
+#[tokio::test]
+async fn a_removed_ca_ends_connections_in_both_directions() {
+    let (old, new, directory) = (Authority::new(), Authority::new(), Directory::new());
+    let own = new.issue(&[CLUSTER]);
+    let rotated = NodeTls::load(&files(&directory, &own, &[&old, &new]))
+        .unwrap()
+        .unwrap();
+    let [stale, current] = [&old, &new].map(|it| node(&it.issue(&[CLUSTER]), &[&new]));
+    let [outgoing, _] = refusals(&rotated, &stale).await;
+    let [_, incoming] = refusals(&stale, &rotated).await;
+    let [kept, _] = refusals(&rotated, &current).await;
+    let (mut outgoing, mut incoming) = (Box::pin(outgoing), Box::pin(incoming));
+    let moment = Duration::from_millis(50);
+    timeout(moment, &mut outgoing).await.unwrap_err();
+    timeout(moment, &mut incoming).await.unwrap_err();
+    files(&directory, &own, &[&new]);
+    rotated.refresh(0).unwrap().unwrap();
+    for refusal in [outgoing, incoming] {
+        let error = timeout(moment, refusal).await.unwrap();
+        assert!(error.to_string().contains("UnknownIssuer"), "{error}");
+    }
+    timeout(moment, kept).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn an_expiring_certificate_ends_connections_in_both_directions() {
+    let authority = Authority::new();
+    let mut params = rcgen::CertificateParams::new([CLUSTER.to_owned()]).unwrap();
+    params.not_after = (SystemTime::now() + Duration::from_secs(3)).into();
+    let node = node(&authority.sign(&params), &[&authority]);
+    for refusal in refusals(&node, &node).await {
+        let error = timeout(Duration::from_secs(30), refusal).await.unwrap();
+        assert!(error.to_string().contains("expired"), "{error}");
+    }
 }

@@ -116,6 +116,7 @@ impl Actor for ClientConnectionActor {
                 context.drain.clone(),
                 &context.lease,
             ));
+            connection.watch_certificate(ctx);
             connection.process_buffered_input(ctx);
         }
     }

@@ -67,7 +67,24 @@ impl C2sConnection {
         if let Some(pending_login) = &mut self.pending_login {
             pending_login.tls = Some(established.for_login);
         }
+        self.watch_certificate(ctx);
         self.handle_input(StreamInput::TlsEstablished(established.for_stream), ctx);
+    }
+
+    /// Ends the stream when the client's certificate is no longer trusted (RFC 6120 §13.7.2.3).
+    pub(super) fn watch_certificate(&self, ctx: &mut ConnectionActorContext) {
+        let tls = self.transport.tls();
+        let Some(refusal) = tls.and_then(|it| self.context.starttls.refusal_of(it)) else {
+            return;
+        };
+        ctx.spawn(wrap_future(refusal).map(|error, act: &mut ClientConnectionActor, ctx| {
+            let Some(connection) = &mut act.connection else {
+                return;
+            };
+            tracing::info!(peer = %connection.info.peer, %error, "a client was disconnected: its certificate is no longer trusted");
+            connection.mark_closing(ConnectionCloseReason::Policy);
+            connection.handle_input(StreamInput::Shutdown(StreamCondition::Reset.into()), ctx);
+        }));
     }
 
     pub(super) fn count_handshake(&self, result: TlsHandshakeResult) {

@@ -43,10 +43,10 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
             ctx.stop();
             return Poll::Ready(());
         }
-        // Close this connection if the component has opened a newer one. This check comes before
+        // Close this connection if the component has opened a newer one, or has a new secret. This check comes before
         // the write, because queued stanzas must go to the newer connection. It comes after the
         // read, which may have just authenticated this connection.
-        connection.close_if_replaced(cx);
+        connection.close_if_outdated(cx);
         let wrote_first = connection.output.unwritten() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);
         if wrote_first && connection.output.unwritten() < MAX_UNWRITTEN_BYTES {

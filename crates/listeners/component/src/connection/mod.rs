@@ -395,20 +395,24 @@ impl ComponentConnection {
         }
     }
 
-    /// Closes the stream with `conflict` if a newer connection has replaced this one.
-    fn close_if_replaced(&mut self, cx: &TaskContext<'_>) {
+    /// Closes the stream if a newer connection has replaced this one, or the secret has changed.
+    fn close_if_outdated(&mut self, cx: &TaskContext<'_>) {
         let (Some(component), ComponentConnectionPhase::Open) = (&self.component, self.phase)
         else {
             return;
         };
-        if !self
+        let error = if !self
             .listener
             .components
             .owns(component, self.id, cx.waker())
         {
-            let error = StreamError::new(StreamCondition::Conflict);
-            self.drive(|stream, now, effects| stream.shut_down(error, now, effects));
-        }
+            StreamError::new(StreamCondition::Conflict)
+        } else if !self.stream.has_current_secret(component) {
+            StreamError::new(StreamCondition::Reset).with_text("the secret has changed")
+        } else {
+            return;
+        };
+        self.drive(|stream, now, effects| stream.shut_down(error, now, effects));
     }
 }
 

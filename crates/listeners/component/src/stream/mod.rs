@@ -65,6 +65,8 @@ pub(crate) struct ComponentStream {
     /// The stream id, which must be unguessable.
     id: String,
     peer_header: Option<AcceptedComponentHeader>,
+    /// The secret that the component has proved.
+    secret: Option<ComponentSecret>,
     /// Whether the last call to `receive` stopped early, at `MAX_EFFECTS_PER_CALL`, so that input
     /// may be left in the buffer.
     has_more: bool,
@@ -112,6 +114,7 @@ impl ComponentStream {
             state: ComponentStreamState::Header,
             id,
             peer_header: None,
+            secret: None,
             has_more: false,
             since: now,
         }
@@ -159,6 +162,11 @@ impl ComponentStream {
         effects: &mut Vec<ComponentStreamEffect>,
     ) {
         self.fail(error, now, effects);
+    }
+
+    /// Whether the component has authenticated with the secret that `component` has now.
+    pub(crate) fn has_current_secret(&self, component: &str) -> bool {
+        self.secret == self.directory.secret(component)
     }
 
     /// Handles the timer that expires at [`deadline`](Self::deadline).
@@ -282,11 +290,11 @@ impl ComponentStream {
         };
         let secret = self.directory.secret(&greeting.component);
         let is_proof =
-            |secret: ComponentSecret| secret.is_proved_by(element.text().trim(), &self.id);
+            |secret: &ComponentSecret| secret.is_proved_by(element.text().trim(), &self.id);
         if element.is("error", ns::STREAM) {
             return self.peer_failed(&element, now, effects);
         }
-        if !element.is("handshake", ACCEPT) || !secret.is_some_and(is_proof) {
+        if !element.is("handshake", ACCEPT) || !secret.as_ref().is_some_and(is_proof) {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
         effects.push(ComponentStreamEffect::Authenticated(
@@ -297,6 +305,7 @@ impl ComponentStream {
         )));
         self.framing.set_limits(&self.config.limits(true));
         self.state = ComponentStreamState::Open;
+        self.secret = secret;
         self.since = now;
     }
 

@@ -200,6 +200,15 @@ impl S2sConnection {
                 self.inbound.charge_rate_limits(received.len(), stanzas);
             }
             S2sSocketEvent::Written => self.last_write_progress = self.context.clock.now(),
+            S2sSocketEvent::TrustChanged => {
+                if let (None, Some(domain)) = (self.close_by, self.stream.distrusted_domain()) {
+                    tracing::info!(
+                        domain,
+                        "closing an s2s stream: the peer no longer has a valid certificate, and must authenticate again"
+                    );
+                    self.schedule_close();
+                }
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Authenticates the peer, by certificate (XEP-0178) or by dialback (XEP-0220).
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::{Condition, StreamCondition, StreamError, ns};
@@ -44,11 +46,8 @@ impl S2sStream {
         let failure = match (from, to, named) {
             _ if !is_external => "invalid-mechanism",
             (Some(from), Some(to), Some(named)) if from == named => {
-                if self
-                    .certificate_check
-                    .as_ref()
-                    .is_some_and(|proves| proves(&from))
-                {
+                if self.is_proved(&from) {
+                    self.certified.insert(from.clone());
                     effects.push(S2sStreamEffect::Send(
                         format!("<success xmlns='{}'/>", ns::SASL).into(),
                     ));
@@ -66,6 +65,22 @@ impl S2sStream {
         self.report(format!("SASL EXTERNAL refused: {failure}"), effects);
         let failure = format!("<failure xmlns='{}'><{failure}/></failure>", ns::SASL);
         effects.push(S2sStreamEffect::Send(failure.into()));
+    }
+
+    fn is_proved(&self, remote: &str) -> bool {
+        self.certificate_check.as_ref().is_some_and(|it| it(remote))
+    }
+
+    /// A remote domain of this stream whose authentication no longer holds: its certificate has become invalid, or the
+    /// settings now forbid dialback.
+    pub(crate) fn distrusted_domain(&self) -> Option<&str> {
+        let pairs = self.pairs.iter().chain(self.accepted_pairs.iter());
+        let remotes: BTreeSet<_> = pairs.map(|(_, remote)| remote).collect();
+        remotes.into_iter().find(|remote| {
+            let needs_proof =
+                self.certified.contains(*remote) || !self.policy.allows_dialback_for(remote);
+            needs_proof && !self.is_proved(remote)
+        })
     }
 
     /// Records that the peer has authenticated, and may send stanzas from the domain `remote` to
@@ -111,11 +126,8 @@ impl S2sStream {
                 self.apply_verdict(&claim, DialbackVerdict::Error(condition), effects);
             }
             // The peer's certificate is valid for the claimed domain, so the dialback key need not be verified.
-            None if self
-                .certificate_check
-                .as_ref()
-                .is_some_and(|it| it(&claim.remote)) =>
-            {
+            None if self.is_proved(&claim.remote) => {
+                self.certified.insert(claim.remote.clone());
                 self.apply_verdict(&claim, DialbackVerdict::Valid, effects);
             }
             None if !self.policy.allows_dialback_for(&claim.remote) => {

@@ -69,6 +69,8 @@ pub(crate) struct NegotiatedOutboundStream {
     pub(crate) pair: DomainPair,
     /// The remote domain as the peer spells it.
     pub(crate) wire_remote: String,
+    /// Whether the peer's certificate has proved its domain.
+    pub(crate) is_certified: bool,
     pub(crate) is_bidirectional: bool,
     pub(crate) supports_piggybacking: bool,
     pub(crate) supports_stream_management: bool,
@@ -86,6 +88,8 @@ pub(crate) struct S2sStream {
     peer_header: Option<PeerStreamHeader>,
     /// Checks the peer's certificate against a domain; `None` before TLS.
     certificate_check: Option<CertificateDomainCheckFn>,
+    /// The remote domains that the certificate has proved. The others rely on dialback.
+    certified: BTreeSet<String>,
     has_authenticated: bool,
     /// Whether this server opened the stream.
     is_outbound: bool,
@@ -133,6 +137,7 @@ impl S2sStream {
             restart_count: 0,
             peer_header: None,
             certificate_check: None,
+            certified: BTreeSet::new(),
             has_authenticated: false,
             is_outbound: false,
             is_bidirectional: false,
@@ -170,6 +175,9 @@ impl S2sStream {
         );
         stream.max_stanza_size = opened.max_stanza_size;
         stream.ascii_peer = Some(opened.wire_remote).filter(|it| *it != opened.pair.remote);
+        if opened.is_certified {
+            stream.certified.insert(opened.pair.remote.clone());
+        }
         if opened.is_bidirectional {
             // XEP-0288 §2.2: the server that we connected to counts as authenticated for its domain.
             stream.pairs.insert(opened.pair.clone());

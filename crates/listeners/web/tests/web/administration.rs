@@ -73,6 +73,7 @@ impl ClusterControl for FakeNodes {
             sessions: 3 - id,
             leaving: 0,
             clients_return: false,
+            tls_error: None,
         };
         Cluster {
             leader: Some(3),

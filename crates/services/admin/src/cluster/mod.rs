@@ -82,6 +82,9 @@ pub struct Node {
     /// Whether the node has given up automatic rebalancing, because its clients do not reach the emptier nodes.
     #[serde(default)]
     pub clients_return: bool,
+    /// Why a TLS handshake with the node fails, if that is the reason why it does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_error: Option<String>,
 }
 
 /// The state of a node.

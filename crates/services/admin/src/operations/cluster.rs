@@ -238,6 +238,7 @@ mod tests {
                 sessions: 0,
                 leaving: 0,
                 clients_return: false,
+                tls_error: None,
             };
             Cluster {
                 leader: Some(if self.0.load(Ordering::Relaxed) == 0 {

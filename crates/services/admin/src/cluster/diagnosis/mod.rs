@@ -94,6 +94,13 @@ impl Cluster {
 
     fn node_problem(&self, node: &Node) -> Option<String> {
         let id = node.id;
+        if let Some(error) = &node.tls_error {
+            return Some(format!(
+                "{node} is cut off from node {} by TLS ({error}): give both an unexpired certificate of a CA \
+                 that is in cluster.tls.ca on both",
+                self.seen_by
+            ));
+        }
         let missing = node
             .applied
             .map(|applied| self.last_entry.saturating_sub(applied));

@@ -18,6 +18,7 @@ fn cluster(nodes: u64, silent: &[u64]) -> Cluster {
         sessions: 7,
         leaving: 0,
         clients_return: false,
+        tls_error: None,
     };
     Cluster {
         id: "verona".to_owned(),
