@@ -289,8 +289,10 @@ backup:
   timeZone: ""
   # -- Start no scheduled backups for now.
   suspend: false
-  # -- Include the files that users have uploaded.
+  # -- Include the uploaded files even if they are in a bucket. Those on a volume are included anyway.
   uploads: false
+  # -- Leave the uploaded files out.
+  noUploads: false
   # -- Volume source for the backups, such as `{persistentVolumeClaim: {claimName: backups}}`. It must be writable by
   # the pods' user or group.
   destination: {}

@@ -29,6 +29,12 @@ class Backup(unittest.TestCase):
         wanted = [["backup", "create", "--series", name, "--keep", keep, "--uploads"] for name, keep in kept.items()]
         self.assertEqual(found, wanted)
 
+    def test_uploads_are_left_out_only_on_request(self):
+        # `helm upgrade --reuse-values` keeps `backup.uploads=false` from an earlier chart.
+        for value, is_left_out in {"uploads=false": False, "noUploads=true": True}.items():
+            found = json.dumps(of_kind(render("cluster", BUCKET, f"--set=backup.{value}"), "CronJob"))
+            self.assertEqual("--no-uploads" in found, is_left_out)
+
     def test_a_cluster_is_backed_up_without_any_of_its_pods(self):
         for job in of_kind(render("cluster", BUCKET, "--set=persistence.enabled=false"), "CronJob"):
             spec = job["spec"]["jobTemplate"]["spec"]

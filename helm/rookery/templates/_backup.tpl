@@ -136,6 +136,9 @@ spec:
 {{- if and $backup.enabled (not .Values.persistence.enabled) (not (include "rookery.isCluster" .)) -}}
 {{- fail "backup.enabled: a backup needs the data volume of the embedded store; set persistence.enabled" -}}
 {{- end -}}
+{{- if and $backup.uploads $backup.noUploads -}}
+{{- fail "backup.noUploads: contradicts backup.uploads; set only one of them" -}}
+{{- end -}}
 {{- if and $backup.enabled $backup.uploads (include "rookery.lacksUploadStorage" .) -}}
 {{- fail "backup.uploads: the pods have no shared storage for uploads; set config.uploads.bucket or uploads.existingClaim" -}}
 {{- end -}}

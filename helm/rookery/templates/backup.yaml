@@ -6,6 +6,8 @@
 {{- $arguments := list "backup" "create" "--series" $series "--keep" (get $backup.keep $series | default 7 | int | toString) }}
 {{- if $backup.uploads }}
 {{- $arguments = append $arguments "--uploads" }}
+{{- else if $backup.noUploads }}
+{{- $arguments = append $arguments "--no-uploads" }}
 {{- end }}
 ---
 apiVersion: batch/v1

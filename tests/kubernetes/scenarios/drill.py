@@ -19,7 +19,6 @@ from scenarios import backup
 
 VALUES = (
     *backup.TO_VOLUME,
-    "backup.uploads=true",
     "uploads.existingClaim=uploads",
     "storeKey.existingSecret=store-key",
 )

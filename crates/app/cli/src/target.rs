@@ -14,7 +14,7 @@ use crate::exit::CliError;
 use crate::format::OutputFormat;
 use crate::{output, store};
 use rookery_config::RookeryConfig;
-use rookery_node::{HostRegistry, NodeError, OpenedStores, StoreKindMark};
+use rookery_node::{HostRegistry, NodeError, OpenedStores};
 
 /// How long a command that has changed the store directly waits for the webhook service to accept its events.
 const WEBHOOK_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -135,9 +135,6 @@ impl DirectStoreAccess {
         let opened = OpenedStores::open(&config, &directory, runtime.handle(), &registry);
         let stores = runtime.block_on(Box::pin(opened))?;
         runtime.block_on(stores.keys().check())?;
-        if let Some(warning) = StoreKindMark::new(&config, &directory).outdated_warning()? {
-            output::print_error(&format!("warning: {warning}"));
-        }
         let keys = runtime.block_on(stores.keys().read())?;
         let accounts = rookery_node::AccountDependencies {
             config: &config,
@@ -154,7 +151,8 @@ impl DirectStoreAccess {
                 &directory,
                 &keys.secret,
                 &registry,
-            )?,
+            )?
+            .map(|it| it.with_loss_check(stores.store())),
             hooks: webhooks.hooks(),
             administrators: rookery_lifecycle::ReloadableSettings::default(),
         };

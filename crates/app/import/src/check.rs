@@ -26,18 +26,15 @@ pub(crate) fn records(
         .set(Phase::Checking, 0, owners.list.iter().map(weight).sum());
     for (index, owner) in (0..).zip(&mut owners.list) {
         context.progress.advance(weight(owner));
-        let (entity, archived) = (
-            entities.read(index, owner, report)?,
-            owner.archive.all().count,
-        );
+        let entity = entities.read(index, owner, report)?;
         leftovers(owner, report);
         let Some((entity, kind)) = entity.zip(owner.kind) else {
             continue;
         };
         report.count(kind.plural(), 1);
-        // The settings decide which uploads are imported, and when they expire.
-        let uploads =
-            entity.uploads.len() as u64 * (u64::from(context.config.uploads.max_age_days) + 1);
+        // The settings decide which uploads are imported.
+        let days = context.config.uploads.max_age_days.unwrap_or_default();
+        let uploads = entity.uploads.len() as u64 * (u64::from(days) + 1);
         owner.records.sum = owner.records.sum.wrapping_add(uploads);
         if let EntityBody::Account(login, _) = &entity.body {
             entities
@@ -50,10 +47,6 @@ pub(crate) fn records(
             if owner.state.as_ref().map(|it| it.records) != Some(owner.records.sum) {
                 login.check_secrets(&owner.jid, report);
             }
-        }
-        if matches!(&entity.body, EntityBody::Room(Some(it)) if !it.has_archive()) {
-            let what = "old messages of rooms whose archive is off; they are erased after muc.unarchived_days unless you set mam=1";
-            report.lost(what, archived, &owner.jid);
         }
         owner.usable_offline = entity.offline.len() as u64;
         if let Some(messages) = &mut messages {

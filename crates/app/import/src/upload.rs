@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use rookery_config::RookeryConfig;
-use rookery_files::{ImportedFile, OldUrl, UploadManager};
+use rookery_files::{ImportedFile, OldUrl, UploadManager, longest_retention};
 use rookery_import_stream::{Excess, Placed, Report, Upload};
 use rookery_stanza::BareJid;
 use rookery_storage::{AccountRecordWrite, StoreError};
@@ -19,6 +19,10 @@ pub(crate) fn check(
     report: &mut Report,
 ) -> Vec<Upload> {
     let (settings, mut kept, mut seen) = (&config.uploads, Vec::new(), HashSet::new());
+    let of_hosts = config.host.iter().map(|it| it.archive_max_age_days);
+    let archives = of_hosts.map(|it| it.unwrap_or(config.archive.max_age_days));
+    let archives = archives.chain([config.muc.archive_max_age_days]);
+    let max_days = (settings.max_age_days).unwrap_or_else(|| longest_retention(archives));
     let one_file = |needed| Excess {
         unit: "files",
         count: 1,
@@ -41,7 +45,7 @@ pub(crate) fn check(
             report.exceeded("uploads.enabled", one_file(1));
         } else if !settings.has_store(config.cluster.listen.is_some()) {
             report.exceeded("uploads.bucket or uploads.directory", one_file(1));
-        } else if settings.max_age_days > 0 && days > u64::from(settings.max_age_days) {
+        } else if max_days > 0 && days > u64::from(max_days) {
             report.exceeded("uploads.max_age_days", one_file(days));
         } else {
             kept.push(data);
@@ -98,7 +102,7 @@ mod tests {
         (
             config.uploads.max_age_days,
             config.uploads.bytes_per_account,
-        ) = (10, 15);
+        ) = (Some(10), 15);
         let uploads = [0, 90, 91].map(|day| Placed {
             place: Place::default(),
             data: Upload {

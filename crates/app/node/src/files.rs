@@ -17,6 +17,17 @@ pub(crate) fn uploads_accepted(config: &RookeryConfig) -> bool {
     config.uploads.has_store(config.cluster.listen.is_some())
 }
 
+impl DataDirectory {
+    /// Whether uploads are stored in a directory that does not exist.
+    pub fn lacks_upload_directory(&self, config: &RookeryConfig) -> bool {
+        let path = config.uploads.directory.clone();
+        let exists = path.unwrap_or_else(|| self.uploads()).try_exists();
+        uploads_accepted(config)
+            && config.uploads.bucket.name.is_empty()
+            && exists.is_ok_and(|it| !it)
+    }
+}
+
 /// Opens the upload store; `None` if uploads are not accepted.
 ///
 /// # Errors

@@ -109,6 +109,7 @@ pub async fn create_at<W: Write>(
     let accounts = all_accounts(from.accounts).await?.err_into();
     Box::pin(accounts.try_for_each_concurrent(CONCURRENT_ACCOUNTS, export)).await?;
     let mut writer = writer.into_inner();
+    writer.summary.has_uploads = from.files.is_some();
     writer.write(&BackupRecord::End(writer.summary.clone()))?;
     let into = writer.into.end().map_err(BackupError::Write)?;
     Ok((into, writer.summary))
@@ -198,6 +199,7 @@ impl<W: Write, P: FnMut(&BackupSummary)> AccountExport<'_, W, P> {
                 account,
                 name,
                 size,
+                uploaded: Some(file.uploaded),
             })
             .await?;
             let mut written = 0;

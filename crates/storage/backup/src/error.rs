@@ -38,3 +38,10 @@ pub enum BackupError {
     #[error(transparent)]
     Store(#[from] StoreError),
 }
+
+impl BackupError {
+    /// Whether the bytes were read, and are no valid backup. After any other error, nothing is known about them.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::NotABackup | Self::Damaged { .. })
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! * [`create`] writes the stream while a server is running;
 //! * [`BackupReader`] reads and verifies a stream;
-//! * [`restore`] imports accounts into any store;
+//! * [`restore`] imports accounts into any store, and [`restore_uploads`] the files of existing ones;
 //! * [`copy`] and [`compare`] move accounts from one store to another without a file;
 //! * [`AtomicFile`] creates a file atomically, and [`BackupBucket`] an object;
 //! * [`Generation`] names, finds and prunes dated backups.
@@ -37,8 +37,8 @@ pub use file::AtomicFile;
 pub use generations::{Generation, SeriesName};
 pub use reading::BackupReader;
 pub use record::BackupHeader;
-pub use restoring::{RestoreScope, RestoreSummary, RestoreTarget, restore};
-pub use summary::{BackupHostTotals, BackupSummary};
+pub use restoring::{RestoreScope, RestoreSummary, RestoreTarget, restore, restore_uploads};
+pub use summary::{BackupHostTotals, BackupSummary, DataCounts};
 
 /// How many accounts are backed up, restored or copied at once. This hides the store's latency, and lets writes share
 /// commits.

@@ -137,9 +137,12 @@ impl<R: Read> BackupReader<R> {
     /// previous record was an uploaded file, its unread content is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<BackupRecord>, BackupError> {
         while self.chunk()?.is_some() {}
-        let Some(piece) = read(&mut self.from)? else {
+        let Some(mut piece) = read(&mut self.from)? else {
             return Err(self.from.damaged("the file ends too early"));
         };
+        if let BackupRecord::File { uploaded, .. } = &mut piece {
+            uploaded.get_or_insert(self.heading.created_at / 1000);
+        }
         match &piece {
             BackupRecord::Heading(..) => return Err(self.from.damaged("it has a second header")),
             BackupRecord::Rows { account, rows, .. } => self.rows(account, rows)?,
@@ -160,6 +163,7 @@ impl<R: Read> BackupReader<R> {
                 if read(&mut self.from)?.is_some() {
                     return Err(self.from.damaged("there is data after its end"));
                 }
+                self.summary.has_uploads = end.has_uploads || self.summary.total().files > 0;
                 return Ok(None);
             }
         }

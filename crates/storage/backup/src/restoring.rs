@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::backup::{
-    AccountBackup, AccountImportStore, MessageLogImportStore, MessageRowBackup, UploadBackupStore,
-    UploadedFileBackup,
+    AccountBackup, AccountExportStore, AccountImportStore, MessageLogImportStore, MessageRowBackup,
+    UploadBackupStore, UploadedFileBackup,
 };
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError, StoredEntityKind};
@@ -144,6 +144,49 @@ pub async fn restore<R: Read + Send>(
     Ok(total)
 }
 
+/// Restores the missing files of those accounts that exist in the store, and returns their number.
+///
+/// # Errors
+/// The backup is damaged, or the store, the directory or the bucket failed.
+pub async fn restore_uploads<R: Read + Send>(
+    mut backup: BackupReader<R>,
+    accounts: &dyn AccountExportStore,
+    files: &dyn UploadBackupStore,
+    mut progress: impl FnMut(&BackupSummary),
+) -> Result<u64, BackupError> {
+    let (mut restored, mut owner, mut exists) = (0, None, false);
+    while let Some(record) = backup.next()? {
+        if let BackupRecord::File {
+            account,
+            name,
+            size,
+            uploaded,
+        } = record
+        {
+            if owner.replace(account.clone()).as_ref() != Some(&account) {
+                exists = accounts.account(&account).await?.is_some();
+            }
+            let file = upload(size, uploaded, iter::from_fn(|| backup.chunk().transpose()));
+            restored += u64::from(exists && files.write(&account, &name, file).await?);
+        }
+        progress(backup.summary());
+    }
+    Ok(restored)
+}
+
+fn upload<'a>(
+    size: u64,
+    uploaded: Option<u64>,
+    chunks: impl Iterator<Item = Result<Bytes, BackupError>> + Send + 'a,
+) -> UploadedFileBackup<'a> {
+    let bytes = stream::iter(chunks).map_err(|error| StoreError::Corrupt(error.to_string()));
+    UploadedFileBackup {
+        size,
+        uploaded: uploaded.unwrap_or_default(),
+        bytes: bytes.boxed(),
+    }
+}
+
 /// Whether the store has neither an account nor a message log of this domain. Its accounts then need no checks.
 async fn is_unused(into: RestoreTarget<'_>, domain: &str) -> Result<bool, BackupError> {
     let accounts = into.accounts.list_accounts(domain, None, 1);
@@ -267,7 +310,12 @@ impl<'a> AccountImport<'a> {
                     let earlier = std::mem::replace(&mut self.rows, rows);
                     self.put_rows(earlier, None).await?;
                 }
-                BackupRecord::File { name, size, .. } => {
+                BackupRecord::File {
+                    name,
+                    size,
+                    uploaded,
+                    ..
+                } => {
                     let mut chunks = Vec::new();
                     while let Some(BackupRecord::Chunk(chunk)) =
                         records.next_if(|it| matches!(it, BackupRecord::Chunk(_)))
@@ -276,11 +324,7 @@ impl<'a> AccountImport<'a> {
                     }
                     let rest = records.peek().is_none().then_some(&mut unread);
                     let chunks = chunks.into_iter().chain(rest.into_iter().flatten());
-                    let bytes = stream::iter(chunks);
-                    let bytes = bytes.map_err(|error| StoreError::Corrupt(error.to_string()));
-                    let bytes = bytes.boxed();
-                    self.put_file(name, UploadedFileBackup { size, bytes })
-                        .await?;
+                    self.put_file(name, upload(size, uploaded, chunks)).await?;
                 }
                 BackupRecord::Void(_) => self.discard().await?,
                 BackupRecord::Heading(..) | BackupRecord::Chunk(_) | BackupRecord::End(_) => {}

@@ -7,6 +7,31 @@ use rookery_storage::backup::AccountBackup;
 
 use crate::record::{BackupHeader, BackupRecord};
 
+/// The kinds of record that come and go by themselves, so that fewer of them are no loss.
+const TRANSIENT_KINDS: &[&str] = &[
+    "directed_presence",
+    "first_contacts",
+    "host.block_list",
+    "host.invitation",
+    "host.message",
+    "host.report",
+    "host.revision",
+    "host.user_report",
+    "invitation",
+    "login_token",
+    "muc.occupant",
+    "muc.occupied",
+    "password_reset",
+    "push_progress",
+    "report",
+    "room_position",
+    "sip.subscription",
+];
+
+/// The number of items of each kind of lasting data, such as `accounts`, `contacts` or `vcard records`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataCounts(BTreeMap<String, u64>);
+
 /// Metadata and totals of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupSummary {
@@ -18,6 +43,10 @@ pub struct BackupSummary {
     pub hosts: BTreeMap<String, BackupHostTotals>,
     /// Number of messages that could not be read from the store, and are missing from the backup.
     pub missing: u64,
+    /// Whether the backup includes the uploaded files, of which there may be none.
+    pub has_uploads: bool,
+    /// Totals by kind of data.
+    pub data: DataCounts,
     /// Message and file counts of the account that is being written or read. They are added to its
     /// host's totals when the account is complete.
     pub(crate) pending: BackupHostTotals,
@@ -37,6 +66,35 @@ pub struct BackupHostTotals {
     pub messages: u64,
     /// Number of uploaded files.
     pub files: u64,
+}
+
+// === impl DataCounts ===
+
+impl DataCounts {
+    /// Describes the kinds of which `later` lacks at least half, or a quarter and at least ten items.
+    pub fn large_loss(&self, later: &Self) -> Option<String> {
+        let losses = self.0.iter().filter_map(|(kind, &before)| {
+            let after = later.0.get(kind).copied().unwrap_or_default();
+            let lost = before.saturating_sub(after);
+            let is_large = lost * 2 >= before || lost * 4 >= before && lost >= 10;
+            is_large.then(|| format!("{kind}: {before}, now {after}"))
+        });
+        Some(losses.collect::<Vec<_>>().join("; ")).filter(|it| !it.is_empty())
+    }
+
+    /// Raises each count to that of `other`.
+    pub fn raise_to(&mut self, other: &Self) {
+        for (kind, &count) in &other.0 {
+            let own = self.0.entry(kind.clone()).or_default();
+            *own = count.max(*own);
+        }
+    }
+
+    fn add(&mut self, kind: &str, count: u64) {
+        if count > 0 {
+            *self.0.entry(kind.to_owned()).or_default() += count;
+        }
+    }
 }
 
 // === impl BackupHostTotals ===
@@ -104,10 +162,31 @@ impl BackupSummary {
             .hosts
             .entry(copy.account.domain().to_owned())
             .or_default();
-        match copy.entity {
-            StoredEntityKind::Account(_) => host.accounts += 1,
-            StoredEntityKind::Room => host.rooms += 1,
-            _ => host.services += 1,
+        let messages = match copy.entity {
+            StoredEntityKind::Account(_) => {
+                host.accounts += 1;
+                self.data.add("accounts", 1);
+                "messages of accounts"
+            }
+            StoredEntityKind::Room => {
+                host.rooms += 1;
+                self.data.add("rooms", 1);
+                "messages of rooms"
+            }
+            _ => {
+                host.services += 1;
+                "messages of services"
+            }
+        };
+        self.data.add(messages, self.pending.messages);
+        self.data.add("uploads", self.pending.files);
+        self.data.add("contacts", copy.roster.items.len() as u64);
+        for records in copy.data.chunk_by(|a, b| a.record.kind == b.record.kind) {
+            let kind = records.first().map(|it| it.record.kind.as_str());
+            if let Some(kind) = kind.filter(|it| !TRANSIENT_KINDS.contains(it)) {
+                self.data
+                    .add(&format!("{kind} records"), records.len() as u64);
+            }
         }
         host.messages += self.pending.messages;
         host.files += self.pending.files;

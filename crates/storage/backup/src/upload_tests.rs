@@ -54,6 +54,7 @@ impl UploadBackupStore for MemoryUploadStore<'_> {
             let chunks = content.chunks(300_000).map(Bytes::copy_from_slice);
             UploadedFileBackup {
                 size: content.len() as u64 + self.lost,
+                uploaded: 1,
                 bytes: stream::iter(chunks.map(Ok).collect::<Vec<_>>()).boxed(),
             }
         }))

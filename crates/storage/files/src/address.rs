@@ -2,6 +2,7 @@
 //! neither the file's owner nor which files belong to the same account.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
@@ -23,8 +24,12 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 /// Number of bytes in which an uploaded file's expiry time is encoded.
 const EXPIRY_BYTES: usize = 5;
 
-/// The largest expiry time that can be encoded. A file with this expiry time never expires.
-pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
+/// The expiry times that stand for an upload time, which is their distance from the start. They lie after the year
+/// 6000, so releases up to 0.3.0 keep such a file.
+const DATED: Range<u64> = 1 << 37..(1 << 37) + (1 << 33);
+
+/// Precedes [`GRANT_MARK`] if the expiry time is the uploader's deadline.
+const EPHEMERAL_MARK: [u8; 4] = [0x65, 0x70, 0x68, 0x01];
 
 /// The end of the random id of a file whose slot has a grant. The slots of release 0.1.0 have none, and are signed alike.
 const GRANT_MARK: [u8; 4] = [0x67, 0x72, 0x61, 0x01];
@@ -45,7 +50,7 @@ pub(crate) struct FileOwnerId([u8; 16]);
 pub(crate) struct FileLocation {
     pub(crate) owner: FileOwnerId,
     random: [u8; 16],
-    /// Expiry time, in seconds since the Unix epoch.
+    /// The expiry time in the name, in seconds since the Unix epoch. See [`DATED`], and `retention` for the real one.
     pub(crate) expires: u64,
 }
 
@@ -88,6 +93,12 @@ impl UploadUrlSecret {
         half.unwrap_or_default()
     }
 
+    /// The name of the file that marks a directory or bucket as this installation's.
+    pub(crate) fn marker(&self) -> String {
+        let id = HEXLOWER.encode(&self.truncated_hash(&[b"marker"]));
+        format!("rookery-{id}.marker")
+    }
+
     /// Computes the keyed hash that stands for an account in file paths.
     pub(crate) fn owner(&self, account: &BareJid) -> FileOwnerId {
         FileOwnerId(self.truncated_hash(&[b"owner", account.as_str().as_bytes()]))
@@ -112,16 +123,25 @@ impl FileOwnerId {
 // === impl FileLocation ===
 
 impl FileLocation {
-    /// Generates a location that cannot be guessed.
-    pub(crate) fn new(owner: FileOwnerId, expires: u64) -> Result<Self, getrandom::Error> {
+    /// Generates a location that cannot be guessed, for an upload at `now`.
+    pub(crate) fn new(
+        owner: FileOwnerId,
+        now: u64,
+        deadline: Option<u64>,
+    ) -> Result<Self, getrandom::Error> {
+        let deadline = deadline.filter(|it| *it < DATED.start);
+        let marks = match deadline {
+            Some(_) => [EPHEMERAL_MARK, GRANT_MARK].concat(),
+            None => GRANT_MARK.to_vec(),
+        };
         let mut random = [0; 16];
-        let (id, mark) = random.split_at_mut(16 - GRANT_MARK.len());
+        let (id, end) = random.split_at_mut(16 - marks.len());
         getrandom::fill(id)?;
-        mark.copy_from_slice(&GRANT_MARK);
+        end.copy_from_slice(&marks);
         Ok(Self {
             owner,
             random,
-            expires: expires.min(NEVER_EXPIRES),
+            expires: deadline.unwrap_or(DATED.start + now),
         })
     }
 
@@ -134,8 +154,38 @@ impl FileLocation {
         Self {
             owner,
             random,
-            expires: expires.min(NEVER_EXPIRES),
+            expires,
         }
+    }
+
+    /// This location with an upload time in its name.
+    pub(crate) fn dated(self, uploaded: u64) -> Self {
+        Self {
+            expires: DATED.start.saturating_add(uploaded).min(DATED.end - 1),
+            ..self
+        }
+    }
+
+    /// The upload time, if the name has it.
+    pub(crate) fn uploaded(&self) -> Option<u64> {
+        DATED
+            .contains(&self.expires)
+            .then(|| self.expires - DATED.start)
+    }
+
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        let rest = self.random.strip_suffix(&GRANT_MARK);
+        rest.is_some_and(|it| it.ends_with(&EPHEMERAL_MARK))
+    }
+
+    /// Whether the name has an expiry time of an earlier release, so that the file may have been renamed.
+    pub(crate) fn is_undated(&self) -> bool {
+        self.expires < DATED.start && !self.is_ephemeral()
+    }
+
+    /// Whether both are the same file of one owner, perhaps under different names.
+    pub(crate) fn has_id_of(&self, other: &Self) -> bool {
+        self.random == other.random
     }
 
     pub(crate) fn is_imported(&self) -> bool {
@@ -144,6 +194,13 @@ impl FileLocation {
 
     pub(crate) fn needs_grant(&self) -> bool {
         self.random.ends_with(&GRANT_MARK)
+    }
+
+    /// Parses a path in the directory or bucket; `None` if it is not that of an upload.
+    pub(crate) fn from_path(path: &str) -> Option<Self> {
+        let (folder, file) = path.split_once('/')?;
+        let owner = HEXLOWER.decode(folder.as_bytes()).ok()?.try_into().ok()?;
+        Self::from_file_name(FileOwnerId(owner), file)
     }
 
     /// Parses a file name in the owner's folder; `None` if it is not the name of an upload.
@@ -297,7 +354,7 @@ mod tests {
     #[test]
     fn url_token_resolves_to_its_location_and_hides_the_owner() {
         let romeo = owner("romeo@montague.example");
-        let places = [(); 2].map(|()| FileLocation::new(romeo, 1_800_000_000).unwrap());
+        let places = [(); 2].map(|()| FileLocation::new(romeo, 1_800_000_000, None).unwrap());
         let tokens = places.map(|place| place.token(&secret()));
         for (place, token) in places.iter().zip(&tokens) {
             assert_eq!(FileLocation::from_token(token, &secret()), Some(*place));

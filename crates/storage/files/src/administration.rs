@@ -3,7 +3,7 @@
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
-use crate::address::{FileLocation, NEVER_EXPIRES};
+use crate::address::FileLocation;
 use crate::backup::unavailable;
 use crate::files::UploadManager;
 
@@ -14,7 +14,7 @@ pub struct UploadedFile {
     pub token: String,
     /// The size of the file.
     pub bytes: u64,
-    /// When the file was stored.
+    /// When the file was uploaded.
     pub uploaded: u64,
     /// When the file expires, if it does.
     pub expires: Option<u64>,
@@ -26,16 +26,15 @@ impl UploadManager {
     /// # Errors
     /// The directory or bucket failed.
     pub async fn files_of(&self, account: &BareJid) -> Result<Vec<UploadedFile>, StoreError> {
+        self.check_not_lost().await?;
         let files = self.file_store.files(self.secret.owner(account)).await;
-        let files = files
-            .map_err(unavailable)?
-            .into_iter()
-            .filter(|(place, _)| place.expires > self.now());
-        let files = files.map(|(place, object)| UploadedFile {
-            token: place.token(&self.secret),
-            bytes: object.size,
-            uploaded: u64::try_from(object.last_modified.timestamp()).unwrap_or_default(),
-            expires: Some(place.expires).filter(|it| *it != NEVER_EXPIRES),
+        let (files, retention) = (files.map_err(unavailable)?, self.retention());
+        let files = files.iter().filter(|it| retention.keeps(it));
+        let files = files.map(|file| UploadedFile {
+            token: file.place.token(&self.secret),
+            bytes: file.size,
+            uploaded: file.uploaded,
+            expires: retention.expiry(file),
         });
         Ok(files.collect())
     }
@@ -55,16 +54,17 @@ impl UploadManager {
         else {
             return Ok(false);
         };
+        self.check_not_lost().await?;
         let files = self
             .file_store
             .files(place.owner)
             .await
             .map_err(unavailable)?;
-        if files.iter().all(|(it, _)| *it != place) {
+        let Some(file) = files.iter().find(|it| it.place.has_id_of(&place)) else {
             return Ok(false);
-        }
+        };
         self.file_store
-            .remove_one(&place)
+            .remove_one(&file.place)
             .await
             .map_err(unavailable)?;
         Ok(true)

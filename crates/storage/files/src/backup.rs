@@ -12,6 +12,7 @@ use rookery_storage::backup::{UploadBackupStore, UploadedFileBackup};
 use crate::address::FileLocation;
 use crate::file_store::{ByteRange, FileTransferError};
 use crate::files::UploadManager;
+use crate::retention::StoredFile;
 
 pub(crate) fn unavailable(error: impl Display) -> StoreError {
     StoreError::Unavailable(format!("uploads: {error}"))
@@ -29,13 +30,10 @@ impl UploadManager {
 #[async_trait]
 impl UploadBackupStore for UploadManager {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
-        let places = self.file_store.files(self.secret.owner(account)).await;
-        let (places, now) = (places.map_err(unavailable)?, self.now());
-        Ok(places
-            .iter()
-            .filter(|(place, _)| place.expires > now)
-            .map(|(place, _)| place.file())
-            .collect())
+        let files = self.file_store.files(self.secret.owner(account)).await;
+        let (files, retention) = (files.map_err(unavailable)?, self.retention());
+        let files = files.iter().filter(|it| retention.keeps(it));
+        Ok(files.map(|it| it.place.file()).collect())
     }
 
     async fn read(
@@ -47,10 +45,13 @@ impl UploadBackupStore for UploadManager {
             .file_store
             .get(&self.location(account, name)?, ByteRange::Whole)
             .await;
-        Ok(found.map_err(unavailable)?.map(|found| UploadedFileBackup {
-            size: found.size,
-            bytes: found.bytes.map_err(unavailable).boxed(),
-        }))
+        Ok(found
+            .map_err(unavailable)?
+            .map(|(file, found)| UploadedFileBackup {
+                size: found.size,
+                uploaded: file.uploaded,
+                bytes: found.bytes.map_err(unavailable).boxed(),
+            }))
     }
 
     async fn write(
@@ -59,10 +60,12 @@ impl UploadBackupStore for UploadManager {
         name: &str,
         file: UploadedFileBackup<'_>,
     ) -> Result<bool, StoreError> {
-        let place = self.location(account, name)?;
-        if place.expires <= self.now() {
+        let stored = StoredFile::new(self.location(account, name)?, file.size, file.uploaded);
+        let (retention, existing) = (self.retention(), self.file_store.locate(&stored.place));
+        if !retention.keeps(&stored) || existing.await.map_err(unavailable)?.is_some() {
             return Ok(false);
         }
+        let place = retention.restored_location(&stored);
         match self.file_store.put(&place, file.size, file.bytes).await {
             Ok(()) => Ok(true),
             Err(FileTransferError::Exists) => Ok(false),
@@ -71,10 +74,9 @@ impl UploadBackupStore for UploadManager {
     }
 
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
-        let removed = self
-            .file_store
-            .remove_one(&self.location(account, name)?)
-            .await;
+        let place = self.location(account, name)?;
+        let renamed = self.file_store.locate(&place).await.map_err(unavailable)?;
+        let removed = self.file_store.remove_one(&renamed.unwrap_or(place)).await;
         removed.map_err(unavailable)
     }
 }

@@ -25,9 +25,10 @@ pub struct UploadsConfig {
     /// Maximum bytes that an account may upload in 24 hours.
     #[schemars(extend("x-reload" = true))]
     pub bytes_per_day: u64,
-    /// Days until a file is deleted. With 0, it is kept until its account is deleted.
+    /// The age in days at which a file is deleted; a change also applies to existing files. With 0, a file is kept until
+    /// its account is deleted. By default it lasts as long as the longest archive of any host or room service.
     #[schemars(extend("x-reload" = true))]
-    pub max_age_days: u32,
+    pub max_age_days: Option<u32>,
     /// An S3 bucket to use instead of a directory.
     pub bucket: S3BucketConfig,
 }
@@ -72,7 +73,7 @@ impl Default for UploadsConfig {
             max_file_bytes: 100 << 20,
             bytes_per_account: 1 << 30,
             bytes_per_day: 500 << 20,
-            max_age_days: 90,
+            max_age_days: None,
             bucket: S3BucketConfig::default(),
         }
     }

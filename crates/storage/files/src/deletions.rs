@@ -1,6 +1,7 @@
 //! Queue of deleted accounts whose files could not be removed yet.
 //!
-//! Each entry is an empty file in a directory of this node, so it survives a restart and an outage of the bucket.
+//! Each entry is an empty file in a directory of this node, so it survives a restart and an outage of the bucket. The
+//! store has a copy (`marker`), because that directory can be lost too.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use crate::address::is_id;
 const MAX_PENDING: usize = 10_000;
 
 /// A pending removal of all files of one deleted account.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AccountFilesDeletion {
     /// The account's folder.
     pub(crate) folder: String,
@@ -47,7 +48,10 @@ impl FileDeletionQueue {
     }
 
     pub(crate) async fn remove(&self, deletion: &AccountFilesDeletion) -> io::Result<()> {
-        fs::remove_file(self.path(deletion)).await
+        match fs::remove_file(self.path(deletion)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     pub(crate) async fn list(&self) -> io::Result<Vec<AccountFilesDeletion>> {
@@ -57,20 +61,33 @@ impl FileDeletionQueue {
         };
         let mut deletions = Vec::new();
         while let Some(entry) = entries.next_entry().await? {
-            deletions.extend(entry.file_name().to_str().and_then(parse));
+            deletions.extend(
+                entry
+                    .file_name()
+                    .to_str()
+                    .and_then(AccountFilesDeletion::parse),
+            );
         }
         Ok(deletions)
     }
 
-    fn path(&self, AccountFilesDeletion { folder, until }: &AccountFilesDeletion) -> PathBuf {
-        self.directory.join(format!("v1.{folder}.{until}"))
+    fn path(&self, deletion: &AccountFilesDeletion) -> PathBuf {
+        self.directory.join(deletion.name())
     }
 }
 
-fn parse(name: &str) -> Option<AccountFilesDeletion> {
-    let (folder, until) = name.strip_prefix("v1.")?.split_once('.')?;
-    Some(AccountFilesDeletion {
-        folder: is_id(folder).then(|| folder.to_owned())?,
-        until: until.parse().ok()?,
-    })
+// === impl AccountFilesDeletion ===
+
+impl AccountFilesDeletion {
+    pub(crate) fn name(&self) -> String {
+        format!("v1.{}.{}", self.folder, self.until)
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let (folder, until) = name.strip_prefix("v1.")?.split_once('.')?;
+        Some(Self {
+            folder: is_id(folder).then(|| folder.to_owned())?,
+            until: until.parse().ok()?,
+        })
+    }
 }

@@ -20,6 +20,7 @@ use crate::address::{DELETED, FileLocation, FileOwnerId, expiry, is_id};
 use crate::config::S3BucketConfig;
 use crate::deletions::AccountFilesDeletion;
 use crate::download;
+use crate::retention::{Retention, StoredFile};
 
 /// Bytes buffered before a write: the minimum part size of an S3 multipart upload.
 const MULTIPART_BYTES: usize = 5 << 20;
@@ -119,7 +120,7 @@ pub struct OpenedFile {
     pub size: u64,
     /// The range that `bytes` covers.
     pub range: Range<u64>,
-    /// When the file was uploaded.
+    /// When the file was written.
     pub modified: SystemTime,
     /// The file's content within `range`.
     pub bytes: BoxStream<'static, Result<Bytes, object_store::Error>>,
@@ -202,8 +203,38 @@ impl FileStore {
         Ok(writer.shutdown().await.map_err(store_error)?)
     }
 
+    /// Finds a file with an undated name, which the sweep or a restore may have changed.
+    pub(crate) async fn locate(
+        &self,
+        place: &FileLocation,
+    ) -> Result<Option<FileLocation>, object_store::Error> {
+        if !place.is_undated() {
+            return Ok(None);
+        }
+        let files = self.files(place.owner).await?.into_iter();
+        Ok(files.map(|it| it.place).find(|it| it.has_id_of(place)))
+    }
+
     /// Opens a file, or a byte range of it; `None` if the file does not exist.
     pub(crate) async fn get(
+        &self,
+        place: &FileLocation,
+        part: ByteRange,
+    ) -> Result<Option<(StoredFile, OpenedFile)>, FileTransferError> {
+        let (mut place, mut found) = (*place, self.open(place, part).await?);
+        if found.is_none()
+            && let Some(renamed) = self.locate(&place).await?
+        {
+            (place, found) = (renamed, self.open(&renamed, part).await?);
+        }
+        Ok(found.map(|found| {
+            let modified = found.modified.duration_since(SystemTime::UNIX_EPOCH);
+            let modified = modified.unwrap_or_default().as_secs();
+            (StoredFile::new(place, found.size, modified), found)
+        }))
+    }
+
+    async fn open(
         &self,
         place: &FileLocation,
         part: ByteRange,
@@ -251,11 +282,8 @@ impl FileStore {
                 return Ok(usage);
             }
             usage.bytes += file.size;
-            let sent = u64::try_from(file.last_modified.timestamp()).unwrap_or_default();
-            // An imported file has the time of the import.
-            if sent > day
-                && !FileLocation::from_file_name(owner, name).is_some_and(|it| it.is_imported())
-            {
+            let upload = StoredFile::of(&file).filter(|it| !it.place.is_imported());
+            if let Some(sent) = upload.map(|it| it.uploaded).filter(|it| *it > day) {
                 usage.bytes_last_day += file.size;
                 usage.oldest_upload_last_day = Some(
                     usage
@@ -272,16 +300,29 @@ impl FileStore {
     pub(crate) async fn files(
         &self,
         owner: FileOwnerId,
-    ) -> Result<Vec<(FileLocation, ObjectMeta)>, object_store::Error> {
+    ) -> Result<Vec<StoredFile>, object_store::Error> {
         let files = self.store.list(Some(&Path::from(owner.folder())));
         let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
-        let place = |file: ObjectMeta| {
-            Some((
-                FileLocation::from_file_name(owner, file.location.filename()?)?,
-                file,
-            ))
-        };
-        Ok(files.into_iter().filter_map(place).collect())
+        Ok(files.iter().filter_map(StoredFile::of).collect())
+    }
+
+    pub(crate) async fn has_files(&self) -> Result<bool, object_store::Error> {
+        let is_upload = |it: ObjectMeta| std::future::ready(StoredFile::of(&it).is_some());
+        self.store.list(None).try_any(is_upload).await
+    }
+
+    pub(crate) async fn has_marker(&self, name: &str) -> Result<bool, object_store::Error> {
+        match with_timeout(self.store.head(&Path::from(name))).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
+    pub(crate) async fn put_marker(&self, name: &str) -> Result<(), object_store::Error> {
+        let text = "Rookery takes the absence of this file for the loss of all uploads. Keep it with them.\n";
+        with_timeout(self.store.put(&Path::from(name), text.into()))
+            .await
+            .map(drop)
     }
 
     /// Invalidates the upload slots of a deleted account and removes its files.
@@ -292,28 +333,42 @@ impl FileStore {
         let AccountFilesDeletion { folder, until } = deletion;
         let note = Path::from_iter([folder.clone(), format!("{until}-{DELETED}")]);
         self.store.put(&note, Bytes::new().into()).await?;
-        let until = i64::try_from(*until).unwrap_or(i64::MAX);
+        let until = *until;
         let files = self.store.list(Some(&Path::from(folder.as_str())));
         let files = files.try_filter(move |file| {
             let name = file.location.filename().unwrap_or_default();
             // Skip files written after the deleted account's last upload slot expired. If this
             // removal is a retry, they may belong to a new account with the same JID.
-            std::future::ready(!name.ends_with(DELETED) && file.last_modified.timestamp() <= until)
+            let is_later = StoredFile::of(file).is_some_and(|it| it.uploaded > until);
+            std::future::ready(!name.ends_with(DELETED) && !is_later)
         });
         let paths = files.map_ok(|file| file.location).boxed();
         self.remove(paths).await.map(drop)
     }
 
-    /// Removes expired files and returns their number.
-    pub(crate) async fn sweep(&self, now: u64) -> Result<u64, object_store::Error> {
-        let is_over = move |file: &ObjectMeta| {
-            expiry(file.location.as_ref()).is_some_and(|expires| expires <= now)
-        };
-        let files = self.store.list(None);
-        let over = files.try_filter(move |file| std::future::ready(is_over(file)));
-        let removed = self
-            .remove(over.map_ok(|file| file.location).boxed())
-            .await?;
+    /// Removes expired files and returns their number. Renames those that outlive their names.
+    pub(crate) async fn sweep(&self, retention: Retention) -> Result<u64, object_store::Error> {
+        let store = Arc::clone(&self.store);
+        let over = self.store.list(None).try_filter_map(move |object| {
+            let store = Arc::clone(&store);
+            async move {
+                let Some(file) = StoredFile::of(&object) else {
+                    let note = expiry(object.location.as_ref()).filter(|it| *it <= retention.now);
+                    return Ok(note.map(|_| object.location));
+                };
+                if !retention.keeps(&file) {
+                    return Ok(Some(object.location));
+                }
+                if let Some(new) = retention.new_location(&file) {
+                    match store.rename(&object.location, &path(&new)).await {
+                        Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                        Err(error) => tracing::warn!(%error, "cannot rename an upload of an earlier release; will retry"),
+                    }
+                }
+                Ok(None)
+            }
+        });
+        let removed = self.remove(over.boxed()).await?;
         if let Some(directory) = self.directory.clone() {
             let swept = tokio::task::spawn_blocking(move || remove_unfinished(&directory)).await;
             if let Ok(Err(error)) = swept {
@@ -440,7 +495,8 @@ mod tests {
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         }
         let file_store = FileStore::in_directory(directory.path()).unwrap();
-        assert_eq!(file_store.sweep(10).await.unwrap(), 2);
+        let retention = Retention { now: 10, days: 0 };
+        assert_eq!(file_store.sweep(retention).await.unwrap(), 2);
         let exists = |name: &&String| directory.path().join(name).exists();
         assert_eq!(expired.iter().find(exists), None);
         assert_eq!(kept.iter().find(|name| !exists(name)), None);

@@ -1,25 +1,23 @@
-//! The upload service: slots, quotas, uploads, downloads and expiry.
+//! The upload service: slots, quotas, uploads and downloads.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
-use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
+use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::BareJid;
 use rookery_storage::{RemovedAccountCleanup, StoreError};
 use rookery_telemetry::MetricRegistry;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::address::{
-    FileLocation, FileOwnerId, NEVER_EXPIRES, SignedUploadParams, UploadUrlSecret, name_in_url,
-};
+use crate::address::{FileLocation, FileOwnerId, SignedUploadParams, UploadUrlSecret, name_in_url};
+use crate::backup::unavailable;
 use crate::config::UploadsConfig;
 use crate::deletions::{AccountFilesDeletion, FileDeletionQueue};
 use crate::file_store::{
@@ -28,27 +26,25 @@ use crate::file_store::{
 };
 use crate::grant::{self, UploadAccounts};
 use crate::host_quota::HostUploadQuotas;
+use crate::marker::UploadUseRecord;
 use crate::metrics::{UploadMetrics, UploadOutcome};
 use crate::old_urls::OldUrlSearches;
+use crate::retention::ArchiveDays;
 
 /// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
 pub(crate) const SLOT_LIFETIME_SECONDS: u64 = 300;
 
-/// Interval between scans for expired files.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
-
-/// How often to retry removing the files of deleted accounts, after the directory or bucket has failed.
-const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
 /// Maximum number of running or waiting uploads per account on one node. Further uploads are refused.
 const MAX_UPLOADS_PER_ACCOUNT: usize = 32;
 
-const DAY: u64 = 24 * 60 * 60;
+pub(crate) const DAY: u64 = 24 * 60 * 60;
 
 /// Stores and serves uploaded files. Cheap to clone.
 #[derive(Clone)]
 pub struct UploadManager {
-    config: ReloadableSettings<UploadsConfig>,
+    pub(crate) config: ReloadableSettings<UploadsConfig>,
+    pub(crate) archive_days: ArchiveDays,
+    pub(crate) use_record: Option<Arc<UploadUseRecord>>,
     pub(crate) file_store: FileStore,
     pending: FileDeletionQueue,
     pub(crate) secret: UploadUrlSecret,
@@ -139,6 +135,8 @@ impl UploadManager {
         };
         Ok(Self {
             config: ReloadableSettings::new(config.clone()),
+            archive_days: Arc::new(|| 0),
+            use_record: None,
             file_store,
             pending: FileDeletionQueue {
                 directory: parts.default_directory.join("pending-deletions"),
@@ -179,14 +177,6 @@ impl UploadManager {
         self.clock.unix_millis() / 1000
     }
 
-    /// When a file expires that was uploaded at this time. Both are seconds since the Unix epoch.
-    pub(crate) fn expiry(&self, uploaded: u64) -> u64 {
-        match self.config.get().max_age_days {
-            0 => NEVER_EXPIRES,
-            days => uploaded.saturating_add(u64::from(days) * DAY),
-        }
-    }
-
     /// Creates an upload slot for an account. The slot's URLs start with `base`.
     ///
     /// # Errors
@@ -203,11 +193,7 @@ impl UploadManager {
             return Err(UploadSlotError::TooLarge(most));
         }
         let (now, owner) = (self.now(), self.secret.owner(account));
-        let expires = request
-            .expires
-            .unwrap_or(NEVER_EXPIRES)
-            .min(self.expiry(now));
-        let place = FileLocation::new(owner, expires).map_err(|error| {
+        let place = FileLocation::new(owner, now, request.expires).map_err(|error| {
             tracing::error!(%error, "upload slot not created: no random bytes available");
             UploadSlotError::Unavailable
         })?;
@@ -237,15 +223,12 @@ impl UploadManager {
         size: u64,
         now: u64,
     ) -> Result<UploadQuotaUsage, UploadSlotError> {
-        let usage = self
-            .file_store
-            .usage(place.owner, now)
-            .await
-            .map_err(|error| {
-                tracing::error!(%error, "upload refused: cannot read the account's upload usage from storage to check its quota");
- self.metrics.count_failure(error);
- UploadSlotError::Unavailable
-            })?;
+        let usage = async {
+            self.check_not_lost().await?;
+            let usage = self.file_store.usage(place.owner, now).await;
+            usage.map_err(unavailable)
+        };
+        let usage = usage.await.map_err(|error| self.refuse_upload(&error))?;
         let config = self.config.get();
         let (max_bytes, max_daily_bytes) = match self.component_quotas.get(&place.owner) {
             Some(max) => (*max, u64::MAX),
@@ -260,6 +243,12 @@ impl UploadManager {
         };
         self.metrics.uploads.of(UploadOutcome::Quota).increment();
         Err(refused)
+    }
+
+    fn refuse_upload(&self, error: &StoreError) -> UploadSlotError {
+        tracing::error!(%error, "upload refused: the upload directory or bucket cannot be used");
+        self.metrics.count_failure(error);
+        UploadSlotError::Unavailable
     }
 
     /// Stores the body of a PUT request to a slot.
@@ -319,6 +308,10 @@ impl UploadManager {
         if is_for_deleted_account(usage) {
             return Err(FileTransferError::NotAllowed);
         }
+        if let Err(error) = self.record_use().await {
+            self.refuse_upload(&error);
+            return Err(FileTransferError::Unavailable);
+        }
         self.file_store.put(&place, claims.size, bytes).await?;
         // Check again, because the account may have been deleted or revoked during the upload.
         let grant = self.check_grant(&place, &claims.grant).await;
@@ -353,14 +346,13 @@ impl UploadManager {
     /// Opens the file with this URL token, or a range of it; `None` if it does not exist or has expired.
     ///
     /// # Errors
-    /// The range is outside the file, or the directory or bucket failed.
+    /// The range is outside the file, or the directory or bucket failed or has lost its files.
     pub async fn find(
         &self,
         token: &str,
         part: ByteRange,
     ) -> Result<Option<OpenedFile>, FileTransferError> {
-        let place = FileLocation::from_token(token, &self.secret);
-        let Some(place) = place.filter(|place| place.expires > self.now()) else {
+        let Some(place) = FileLocation::from_token(token, &self.secret) else {
             return Ok(None);
         };
         let found = self.file_store.get(&place, part).await;
@@ -368,7 +360,12 @@ impl UploadManager {
             Err(FileTransferError::Store(error)) => self.metrics.reads.failed(error),
             _ => self.metrics.reads.succeeded(),
         }
-        found
+        let Some((file, opened)) = found? else {
+            // Clients take 404 as final.
+            let check = self.check_not_lost_if_used().await;
+            return check.map_or(Err(FileTransferError::Unavailable), |()| Ok(None));
+        };
+        Ok(self.retention().keeps(&file).then_some(opened))
     }
 
     /// Removes the files of accounts that were deleted while the directory or bucket was failing.
@@ -376,14 +373,20 @@ impl UploadManager {
     /// # Errors
     /// The first failure. Failed deletions stay pending.
     pub async fn retry_deletions(&self) -> io::Result<()> {
-        let deletions = self.pending.list().await?;
+        let mut deletions = BTreeSet::from_iter(self.pending.list().await?);
+        deletions.extend(self.shared_deletions().await.map_err(io::Error::other)?);
         let gauge = &self.metrics.pending_deletions;
         gauge.set(i64::try_from(deletions.len()).unwrap_or(i64::MAX));
+        if !deletions.is_empty() {
+            self.check_not_lost().await.map_err(io::Error::other)?;
+        }
         let mut failures = Vec::new();
         for deletion in &deletions {
             match self.file_store.delete_account_files(deletion).await {
                 Ok(()) => {
                     self.pending.remove(deletion).await?;
+                    let removed = self.share_deletion(deletion, false).await;
+                    removed.map_err(io::Error::other)?;
                     gauge.add(-1);
                 }
                 Err(error) => failures.push(io::Error::other(error)),
@@ -411,7 +414,13 @@ impl RemovedAccountCleanup for UploadManager {
             folder: self.secret.owner(account).folder(),
             until: self.now() + SLOT_LIFETIME_SECONDS,
         };
-        let Err(error) = with_timeout(self.file_store.delete_account_files(&deletion)).await else {
+        let removal = async {
+            // Lost files may come back, and are then removed.
+            self.check_not_lost().await?;
+            let removed = with_timeout(self.file_store.delete_account_files(&deletion)).await;
+            removed.map_err(unavailable)
+        };
+        let Err(error) = removal.await else {
             return Ok(());
         };
         // Queue the removal instead of failing: an operator must be able to delete an abusive account while the bucket
@@ -421,38 +430,9 @@ impl RemovedAccountCleanup for UploadManager {
                 "files: {error}; cannot queue their removal: {queue}"
             ))
         })?;
+        self.share_deletion(&deletion, true).await?;
         self.metrics.pending_deletions.add(1);
         tracing::warn!(%account, %error, "cannot remove the uploads of a deleted account; will retry");
         Ok(())
     }
-}
-
-/// Spawns the background tasks that remove expired files and retry pending deletions.
-///
-/// # Errors
-/// When the node is being stopped.
-pub fn sweep(files: UploadManager, scope: &TaskScope) -> Result<(), TaskSpawnError> {
-    let retrying = files.clone();
-    scope.spawn("upload deletions", async move {
-        loop {
-            if let Err(error) = retrying.retry_deletions().await {
-                tracing::warn!(%error, "cannot remove the uploads of deleted accounts; will retry");
-            }
-            tokio::time::sleep(DELETION_RETRY_INTERVAL).await;
-        }
-    })?;
-    scope.spawn("uploads", async move {
-        let mut again = tokio::time::interval(SWEEP_INTERVAL);
-        loop {
-            again.tick().await;
-            match files.file_store.sweep(files.now()).await {
-                Ok(0) => {}
-                Ok(removed) => {
-                    files.metrics.expired.add(removed);
-                    tracing::info!(removed, "removed expired uploads");
-                }
-                Err(error) => tracing::warn!(%error, "cannot list or remove expired uploads; check the directory or bucket and its credentials"),
-            }
-        }
-    })
 }

@@ -124,7 +124,8 @@ mod tests {
         let secret = UploadUrlSecret::new(b"secret");
         let [romeo, juliet] =
             ["romeo@a.example", "juliet@a.example"].map(|it| BareJid::parse(it).unwrap());
-        let [place, other] = [0, 0].map(|it| FileLocation::new(secret.owner(&romeo), it).unwrap());
+        let [place, other] =
+            [0, 0].map(|it| FileLocation::new(secret.owner(&romeo), it, None).unwrap());
         let grant = encode(&romeo, 7, &place, &secret);
         assert!(place.needs_grant());
         assert_eq!(decode(&grant, &place, &secret), Some((romeo, 7)));

@@ -147,8 +147,8 @@ impl UploadManager {
             let lists = stream::iter(page).map(|it| self.file_store.files(self.secret.owner(&it)));
             let mut lists = lists.buffer_unordered(CONCURRENT_FOLDERS);
             while let Some(files) = lists.next().await {
-                for (place, file) in files.map_err(unavailable)? {
-                    slots.remove(&place);
+                for file in files.map_err(unavailable)? {
+                    slots.remove(&file.place);
                     measured_bytes += file.size;
                 }
             }

@@ -54,10 +54,11 @@ impl UploadManager {
     ) -> Result<ImportedFiles, StoreError> {
         let owner = self.secret.owner(owner);
         let locate =
-            |it: &ImportedFile| FileLocation::imported(owner, it.url.id, self.expiry(it.uploaded));
+            |it: &ImportedFile| FileLocation::imported(owner, it.url.id, 0).dated(it.uploaded);
         let mut missing: HashMap<_, _> = files.into_iter().map(|it| (locate(&it), it)).collect();
         let mut result = ImportedFiles::default();
-        for (place, stored) in self.file_store.files(owner).await.map_err(unavailable)? {
+        for stored in self.file_store.files(owner).await.map_err(unavailable)? {
+            let place = stored.place;
             if let Some(file) = missing.get(&place).filter(|it| it.size == stored.size) {
                 result.records.push(file.url.record(place.expires));
                 missing.remove(&place);

@@ -25,6 +25,7 @@ label! {
 pub(crate) struct UploadMetrics {
     pub(crate) reads: FaultMonitor,
     pub(crate) writes: FaultMonitor,
+    pub(crate) loss: FaultMonitor,
     pub(crate) uploads: CounterFamily<UploadOutcome>,
     pub(crate) received: Counter,
     pub(crate) expired: Counter,
@@ -44,6 +45,7 @@ impl UploadMetrics {
         Self {
             reads: FaultMonitor::of(registry, Fault::FileReads),
             writes: FaultMonitor::of(registry, Fault::FileWrites),
+            loss: FaultMonitor::of(registry, Fault::FilesLost),
             uploads: registry.counters(
                 "uploads_total",
                 "File uploads, by outcome. `quota`: over the account's total or daily quota. \

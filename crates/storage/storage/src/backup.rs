@@ -178,6 +178,8 @@ impl MessageLogExportPage {
 pub struct UploadedFileBackup<'a> {
     /// Size of the file in bytes.
     pub size: u64,
+    /// When it was uploaded, in seconds since the Unix epoch.
+    pub uploaded: u64,
     /// Content of the file, as a stream of chunks.
     pub bytes: BoxStream<'a, Result<Bytes, StoreError>>,
 }

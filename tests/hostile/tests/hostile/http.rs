@@ -56,7 +56,7 @@ impl HttpFixture {
             .unwrap()
     }
 
-    /// Counts the files in the upload directory, including partial ones.
+    /// Counts the files in the upload directory, including partial ones, but not its marker.
     fn files(&self) -> usize {
         fn count(folder: &Path) -> usize {
             let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
@@ -65,7 +65,7 @@ impl HttpFixture {
                     if it.path().is_dir() {
                         count(&it.path())
                     } else {
-                        1
+                        usize::from(it.path().extension() != Some("marker".as_ref()))
                     }
                 })
                 .sum()

@@ -98,11 +98,11 @@ fn check_is_unambiguous(
         return Ok(());
     };
     let accounts = |name: &str| {
-        let summary = folder.place(name).open().ok()?.verify(|_| {}).ok()?;
-        Some(summary.total().accounts)
+        let summary = folder.place(name).summary()?;
+        Ok::<_, CliError>(summary.map(|it| it.total().accounts))
     };
     let name = chosen.name();
-    if rest.any(|it| it.installation() == own) || accounts(&rival) > accounts(&name) {
+    if rest.any(|it| it.installation() == own) || accounts(&rival)? > accounts(&name)? {
         return Err(CliError::Refused(format!(
             "the backups are of several installations: name one with --from, such as {name} or {rival}"
         )));

@@ -1,6 +1,6 @@
 //! `rookery backup create`: writes a backup to a file, or as a dated generation.
 
-use std::io::ErrorKind;
+use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
@@ -9,16 +9,17 @@ use rookery_backup::{
     BackupError, BackupHeader, BackupSource, BackupSummary, Generation, SeriesName, create_at,
 };
 use rookery_config::{RookeryConfig, StoreKind};
+use rookery_files::UPLOADS_LOST;
 use rookery_identity::{ServerKeys, StoreIdentity};
 use rookery_lifecycle::Clock;
-use rookery_node::{DataDirectory, KeyStore, NodeError, StoreKindMark, build};
-use rookery_storage::backup::UploadBackupStore;
-use rookery_telemetry::MetricRegistry;
+use rookery_node::{DataDirectory, KeyStore, NodeError, build};
 use tokio::runtime::Runtime;
 
 use super::history::BackupHistory;
 use super::place::{BackupFolder, BackupPlace};
 use super::progress::BackupProgressLine;
+use super::pruning::Pruning;
+use super::uploads::{BackupUploads, UploadsChoice};
 use super::{failed, format_summary};
 use crate::exit::CliError;
 use crate::format::OutputFormat;
@@ -38,12 +39,11 @@ pub(crate) struct CreateArgs {
         conflicts_with = "file"
     )]
     series: SeriesName,
-    /// Afterwards, delete all but this many backups of the series
+    /// Afterwards, verify the series' backups and delete all but this many. The last one from before a large loss stays
     #[arg(long, value_name = "COUNT", conflicts_with = "file")]
     keep: Option<NonZeroUsize>,
-    /// Include the files that users have uploaded
-    #[arg(long)]
-    uploads: bool,
+    #[command(flatten)]
+    uploads: UploadsChoice,
 }
 
 /// One run of the command, on an open store.
@@ -51,7 +51,7 @@ struct BackupJob<'a> {
     config: &'a RookeryConfig,
     directory: DataDirectory,
     store: &'a StoreReader,
-    has_uploads: bool,
+    uploads: BackupUploads,
     started: u64,
     keys: ServerKeys,
     /// Why the store's data may be of any age.
@@ -101,6 +101,11 @@ pub(super) fn execute(
             "the backup may be outdated, because {why}; no older backup was deleted"
         )));
     }
+    if matches!(job.uploads, BackupUploads::Lost) {
+        return Err(CliError::Partial(format!(
+            "the backup has no uploaded files, and no older backup was deleted; {UPLOADS_LOST}"
+        )));
+    }
     if summary.missing > 0 {
         return Err(CliError::Partial(format!(
             "{} messages cannot be read in the store, and are not in the backup: `rookery log check` names them",
@@ -115,26 +120,16 @@ pub(super) fn execute(
             "warning: the backup is complete, but the servers' metrics will not show it: {error}"
         ));
     }
-    match dated.zip(options.keep) {
-        Some(((folder, history, new), keep)) => {
-            prune(&folder, history.obsolete(&new, job.keys.secret, keep.get()))
-        }
-        None => Ok(()),
-    }
-}
-
-fn prune(folder: &BackupFolder, names: Vec<String>) -> Result<(), CliError> {
-    for name in names {
-        match folder.place(&name).remove() {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(CliError::Partial(format!(
-                    "the backup is complete, but {name} cannot be deleted: {error}"
-                )));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
+    let Some(((folder, history, new), keep)) = dated.zip(options.keep) else {
+        return Ok(());
+    };
+    let pruning = Pruning {
+        folder: &folder,
+        wrapping: rookery_node::wrapping_keys(config)?,
+        own: job.keys.secret,
+        keep: keep.get(),
+    };
+    pruning.run(&history, &new)
 }
 
 impl CreateArgs {
@@ -147,7 +142,7 @@ impl<'a> BackupJob<'a> {
     async fn new(
         config: &'a RookeryConfig,
         store: &'a StoreReader,
-        has_uploads: bool,
+        uploads: UploadsChoice,
         started: u64,
     ) -> Result<Self, CliError> {
         let directory = DataDirectory::at(&config.data_dir);
@@ -157,13 +152,13 @@ impl<'a> BackupJob<'a> {
             let is_outdated = store.is_outdated().await.map_err(NodeError::Identity)?;
             is_outdated.then(|| "this standby does not follow its primary".to_owned())
         } else {
-            StoreKindMark::new(config, &directory).outdated_warning()?
+            None
         };
         Ok(Self {
             config,
             directory,
             store,
-            has_uploads,
+            uploads: uploads.open(config, store, &keys.secret).await?,
             started,
             keys,
             outdated,
@@ -219,14 +214,10 @@ impl<'a> BackupJob<'a> {
         let position = dated
             .as_ref()
             .map(|(_, history, _)| history.next_position(self.started));
-        let uploads = self
-            .has_uploads
-            .then(|| self.open_uploads(&self.keys.secret));
-        let uploads = uploads.transpose()?;
-        let source = BackupSource {
-            files: uploads.as_ref().map(|it| -> &dyn UploadBackupStore { it }),
-            ..self.store.source()
-        };
+        let mut source: BackupSource<'_> = self.store.source();
+        if let BackupUploads::Included(files) = &self.uploads {
+            source.files = Some(&**files);
+        }
         let mut progress = BackupProgressLine::new("saved");
         let created = create_at(source, heading, position, into, |it| progress.update(it)).await;
         let (into, summary) = created.map_err(|error| match error {
@@ -238,17 +229,29 @@ impl<'a> BackupJob<'a> {
             let what = "no backup was made: the store was restored meanwhile";
             return Err(CliError::Failed(what.to_owned()));
         }
-        self.check_is_no_loss(&summary, previous.as_ref())?;
+        let previous = previous.as_ref().filter(|it| it.is_stored());
+        self.check_is_no_loss(&summary, previous)?;
+        if let (None, Some(previous)) = (dated, previous) {
+            self.spare_before_loss(&summary, previous)?;
+        }
         into.commit().map_err(|error| place.unwritable(&error))?;
         Ok(summary)
     }
 
-    fn open_uploads(&self, secret: &[u8]) -> Result<rookery_files::UploadManager, CliError> {
-        let (config, registry) = (self.config, MetricRegistry::new());
-        let files =
-            rookery_node::open_files_with_secret(config, &self.directory, secret, &registry)?;
-        let none = "--uploads: this configuration stores no uploads; leave the flag out";
-        files.ok_or_else(|| CliError::Refused(none.to_owned()))
+    /// Renames the file that the new backup would replace, if it has much more of some kind of data.
+    fn spare_before_loss(&self, new: &BackupSummary, file: &BackupPlace) -> Result<(), CliError> {
+        let loss = file.summary()?.and_then(|it| it.data.large_loss(&new.data));
+        let (Some(loss), BackupPlace::File(path)) = (loss, file) else {
+            return Ok(());
+        };
+        let mut spared = path.clone().into_os_string();
+        spared.push(format!(".before-loss-{}", self.started));
+        fs::rename(path, &spared).map_err(|error| file.unwritable(&error))?;
+        output::print_error(&format!(
+            "warning: the previous backup is kept as {}, because it is from before a large loss ({loss})",
+            spared.display()
+        ));
+        Ok(())
     }
 
     /// Keeps a server that was installed anew after a disaster from replacing the backups that it is to be restored from.
@@ -257,9 +260,10 @@ impl<'a> BackupJob<'a> {
         summary: &BackupSummary,
         previous: Option<&BackupPlace>,
     ) -> Result<(), CliError> {
-        let previous = previous.filter(|it| it.is_stored());
-        let Some((name, Ok(previous))) = previous.map(|it| (it.name(), it.open())) else {
-            return Ok(());
+        let Some(place) = previous else { return Ok(()) };
+        let (name, previous) = match place.read() {
+            Err(error) if error.is_damage() => return Ok(()),
+            read => (place.name(), read.map_err(|error| place.unreadable(error))?),
         };
         let wrapping = rookery_node::wrapping_keys(self.config)?;
         let keys = ServerKeys::decode(&previous.heading().secret, &wrapping);
@@ -268,7 +272,7 @@ impl<'a> BackupJob<'a> {
             let has_data = if summary.hosts.is_empty() {
                 previous.has_data().unwrap_or(true)
             } else {
-                previous.verify(|_| {}).is_ok_and(has_more)
+                place.summary()?.is_some_and(has_more)
             };
             has_data.then(|| format!("the store has no accounts, but {name} has"))
         } else {
@@ -280,7 +284,7 @@ impl<'a> BackupJob<'a> {
             } else {
                 return Ok(());
             };
-            (previous.verify(|_| {}).is_ok_and(has_more))
+            (place.summary()?.is_some_and(has_more))
                 .then(|| format!("{name} {origin}, and has more accounts than this one"))
         };
         loss.map_or(Ok(()), |loss| {

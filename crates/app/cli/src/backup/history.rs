@@ -1,10 +1,10 @@
-//! The dated backups of one place, in the order in which they were made: which is the latest, and which are obsolete.
+//! The dated backups of one place, in the order in which they were made, and which is the latest.
 
 use rookery_backup::{BackupError, Generation};
 use rookery_identity::{ServerKeys, WrappingKeys};
 use rookery_lifecycle::Clock;
 
-use super::place::{BackupFolder, BackupPlace};
+use super::place::{BackupFolder, BackupPlace, OpenBackup};
 use super::{failed, format_time};
 use crate::exit::CliError;
 
@@ -26,8 +26,7 @@ pub(super) struct BackupHistory {
 
 pub(super) struct DatedBackup {
     pub(super) generation: Generation,
-    /// The error says why the file cannot be read.
-    start: Result<BackupStart, String>,
+    start: Result<BackupStart, BackupError>,
     is_from_future: bool,
 }
 
@@ -42,13 +41,16 @@ pub(super) struct BackupStart {
 
 impl BackupStart {
     pub(super) fn read(place: &BackupPlace, wrapping: &WrappingKeys) -> Result<Self, CliError> {
-        let backup = place.open()?;
+        Self::of(place.open()?, wrapping).map_err(failed)
+    }
+
+    fn of(backup: OpenBackup, wrapping: &WrappingKeys) -> Result<Self, BackupError> {
         let keys = ServerKeys::decode(&backup.heading().secret, wrapping);
         Ok(Self {
             created_at: backup.heading().created_at,
             position: backup.position(),
             installation: keys.ok().map(|it| it.secret),
-            has_accounts: backup.has_accounts().map_err(failed)?,
+            has_accounts: backup.has_accounts()?,
         })
     }
 }
@@ -64,7 +66,7 @@ impl DatedBackup {
 
     /// Whether the file has only the name of a backup.
     pub(super) fn is_no_backup(&self) -> bool {
-        self.start.as_ref().err() == Some(&BackupError::NotABackup.to_string())
+        matches!(self.start, Err(BackupError::NotABackup))
     }
 
     pub(super) fn installation(&self) -> Option<Installation> {
@@ -110,11 +112,12 @@ impl BackupHistory {
     ) -> Result<Self, CliError> {
         let (names, now) = (folder.names()?, Clock::system().unix_millis());
         let read = |generation: Generation| {
-            let start = BackupStart::read(&folder.place(&generation.name()), wrapping);
+            let start = folder.place(&generation.name()).read();
+            let start = start.and_then(|it| BackupStart::of(it, wrapping));
             let created_at = start.as_ref().map_or(0, |it| it.created_at);
             DatedBackup {
                 is_from_future: generation.time().max(created_at) > now + CLOCK_TOLERANCE,
-                start: start.map_err(|error| error.to_string()),
+                start,
                 generation,
             }
         };
@@ -162,7 +165,8 @@ impl BackupHistory {
                 .find_map(DatedBackup::installation)
         };
         Some(match &backup.start {
-            Err(error) => ("unreadable", error.clone()),
+            Err(error) if error.is_damage() => ("unreadable", error.to_string()),
+            Err(error) => ("unavailable", error.to_string()),
             Ok(_) if backup.generation.is_outdated() => (
                 "outdated",
                 "its data may be much older than its name".to_owned(),
@@ -192,28 +196,5 @@ impl BackupHistory {
             .iter()
             .filter(|it| it.generation.is_among(wanted));
         among.filter(seems_newer).collect()
-    }
-
-    /// The files to delete once `new`, which followed all of these, is complete, so that its series has `keep` backups.
-    ///
-    /// A file that is unreadable or has no accounts never displaces a backup that has some. Outdated ones do not count.
-    pub(super) fn obsolete(&self, new: &Generation, own: Installation, keep: usize) -> Vec<String> {
-        let earlier = self.backups.iter().rev().filter(|it| {
-            it.generation.series() == new.series()
-                && it.generation != *new
-                && !it.is_foreign_to(Some(own))
-        });
-        let (mut files, mut good) = (1, 1);
-        // With no limit, these are only the remains of interrupted backups.
-        let mut obsolete = new.obsolete(&self.names, usize::MAX);
-        for backup in earlier {
-            let counts = !backup.generation.is_outdated();
-            files += usize::from(counts);
-            good += usize::from(counts && backup.has_accounts());
-            if !(counts && (files <= keep || backup.has_accounts() && good <= keep)) {
-                obsolete.push(backup.name());
-            }
-        }
-        obsolete
     }
 }

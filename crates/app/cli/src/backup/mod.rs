@@ -1,6 +1,6 @@
 //! `rookery backup`: everything that is stored for accounts, in one file.
 //!
-//! * `create.rs` writes a backup;
+//! * `create.rs` writes a backup, `pruning.rs` deletes older ones, and `uploads.rs` has the rules for uploaded files;
 //! * `restore.rs` restores one: `replacing.rs` clears a shared store for it, `staging.rs` replaces an embedded one,
 //!   `skipping.rs` has `--if-empty`, and `report.rs` prints the result;
 //! * `place.rs` has the files and buckets, `history.rs` orders the dated backups, and `choice.rs` picks one;
@@ -11,14 +11,16 @@ mod create;
 mod history;
 mod place;
 pub(crate) mod progress;
+mod pruning;
 mod replacing;
 mod report;
 mod restore;
 mod skipping;
 mod staging;
+mod uploads;
 
 use clap::Subcommand;
-use rookery_backup::{BackupError, BackupHostTotals, BackupSummary};
+use rookery_backup::{BackupError, BackupHostTotals, BackupSummary, Generation};
 use rookery_config::RookeryConfig;
 use rookery_node::{DataDirectory, KeyStore};
 use rookery_stanza::date;
@@ -34,10 +36,15 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Write all accounts and their data to a file or a dated backup; the server may be running
+    /// Write all accounts, their data and their files to a file or a dated backup; the server may be running
     Create(create::CreateArgs),
     /// List the dated backups in the configured directory or bucket, oldest first, and warn of those that are unfit
     List,
+    /// Delete a dated backup
+    Delete {
+        /// Its name, from `rookery backup list`
+        name: String,
+    },
     /// Verify a backup and list its contents: exit code 0, or 3 if it is damaged
     Verify(BackupChoice),
     /// Restore accounts. A full restore needs a store without accounts. With the embedded store, stop the server first
@@ -53,6 +60,7 @@ pub(crate) fn execute(
     match command {
         BackupCommand::Create(options) => create::execute(options, config, &runtime, format),
         BackupCommand::List => list(config, &runtime, format),
+        BackupCommand::Delete { name } => delete(&name, config, &runtime, format),
         BackupCommand::Verify(choice) => {
             let chosen = choice.find(config, &runtime, local_installation(config, &runtime))?;
             let (summary, _) = chosen.verify(config, &[])?;
@@ -116,6 +124,27 @@ fn list(config: &RookeryConfig, runtime: &Runtime, format: OutputFormat) -> Resu
     format.print(&json, |_| String::new())
 }
 
+fn delete(
+    name: &str,
+    config: &RookeryConfig,
+    runtime: &Runtime,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let folder = BackupFolder::open(config, runtime)?;
+    if Generation::all(&folder.names()?)
+        .iter()
+        .all(|it| it.name() != name)
+    {
+        return Err(CliError::Refused(format!(
+            "there is no dated backup {name}"
+        )));
+    }
+    let removed = folder.place(name).remove();
+    removed.map_err(|error| CliError::Failed(format!("{name} cannot be deleted: {error}")))?;
+    let json = json!({ "answer": "deleted", "name": name });
+    format.print_result(&format!("deleted {name}"), &json)
+}
+
 /// Converts a backup error to `CliError::Failed` if a retry may help, and to `CliError::Refused` otherwise.
 fn failed(error: BackupError) -> CliError {
     let text = error.to_string();
@@ -145,6 +174,7 @@ fn format_summary(summary: &BackupSummary, name: Option<String>, format: OutputF
             "hosts": hosts.collect::<Value>(),
             "total": named_counts(&summary.total()).collect::<Value>(),
             "missing": summary.missing,
+            "has_uploads": summary.has_uploads,
         });
         return format!("{json:#}\n");
     }

@@ -4,7 +4,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-use rookery_backup::{AtomicFile, BackupBucket, BackupReader, BucketWriter};
+use rookery_backup::{
+    AtomicFile, BackupBucket, BackupError, BackupReader, BackupSummary, BucketWriter,
+};
 use rookery_config::RookeryConfig;
 use tokio::runtime::Runtime;
 
@@ -93,15 +95,34 @@ impl BackupPlace {
     }
 
     /// Reads the backup's header.
-    pub(super) fn open(&self) -> Result<OpenBackup, CliError> {
+    pub(super) fn read(&self) -> Result<OpenBackup, BackupError> {
         let open = || -> io::Result<Box<dyn Read + Send>> {
             Ok(match self {
                 Self::File(path) => Box::new(File::open(path)?),
                 Self::Object(bucket, name) => Box::new(bucket.open(name)?),
             })
         };
-        let opened = open().map_err(|error| CliError::Unreadable(self.name(), error))?;
-        BackupReader::open(opened).map_err(failed)
+        BackupReader::open(open().map_err(BackupError::Read)?)
+    }
+
+    /// Like [`Self::read`], for a command that cannot do without the backup.
+    pub(super) fn open(&self) -> Result<OpenBackup, CliError> {
+        self.read().map_err(|error| self.unreadable(error))
+    }
+
+    /// Reads the whole backup; `None` if it is damaged.
+    pub(super) fn summary(&self) -> Result<Option<BackupSummary>, CliError> {
+        match self.read().and_then(|it| it.verify(|_| {})) {
+            Err(error) if error.is_damage() => Ok(None),
+            read => read.map(Some).map_err(|error| self.unreadable(error)),
+        }
+    }
+
+    pub(super) fn unreadable(&self, error: BackupError) -> CliError {
+        match error {
+            BackupError::Read(error) => CliError::Unreadable(self.name(), error),
+            other => failed(other),
+        }
     }
 
     pub(super) fn begin(&self) -> io::Result<BackupOutput> {

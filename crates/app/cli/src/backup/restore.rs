@@ -21,7 +21,7 @@ use super::choice::{BackupChoice, ChosenBackup};
 use super::place::OpenBackup;
 use super::progress::BackupProgressLine;
 use super::report::{HostSettings, RestoreReport};
-use super::{failed, format_time, local_installation, replacing, skipping, staging};
+use super::{failed, format_time, local_installation, replacing, skipping, staging, uploads};
 use crate::exit::CliError;
 use crate::format::OutputFormat;
 use crate::store::import_target;
@@ -38,6 +38,9 @@ pub(crate) struct RestoreArgs {
     /// erased one
     #[arg(long)]
     host: Option<String>,
+    /// Restore only the uploaded files that existing accounts lack; the server may be running
+    #[arg(long, conflicts_with_all = ["account", "host", "if_empty"])]
+    only_uploads: bool,
     /// Succeed without a change if the store is already the backup's installation; for jobs that run at every deployment
     #[arg(long, conflicts_with_all = ["account", "host"])]
     if_empty: bool,
@@ -67,6 +70,9 @@ pub(super) fn execute(
         Some(choice.find(config, runtime, local_installation(config, runtime))?)
     };
     let Some(backup) = backup else { return Ok(()) };
+    if options.only_uploads {
+        return uploads::restore(&backup, config, format);
+    }
     let is_embedded = config.store.kind == StoreKind::Embedded;
     if is_embedded && AdminClient::connect(&config.admin_socket())?.is_some() {
         let what = "a server runs with this configuration: stop it first";
@@ -211,6 +217,12 @@ impl<'a> RestoreJob<'a> {
             import.await?
         };
         key_store.install(&keys, None).await?;
+        let is_cluster = self.config.cluster.listen.is_some();
+        if !self.summary.has_uploads && self.config.uploads.has_store(is_cluster) {
+            output::print_error(
+                "note: this backup has no uploaded files, so links work only if the upload directory or bucket still has them",
+            );
+        }
         Ok(restored)
     }
 
@@ -224,10 +236,10 @@ impl<'a> RestoreJob<'a> {
         if !TenantRestore::serves(self.config, stores, host).await? {
             output::print_error(&format!(
                 "warning: {host} is not served: add its [[host]] table again, restore it with --host, or run \
-                 `rookery host add {host}`"
+                 `rookery host add {host} --keep`"
             ));
         }
-        if self.summary.total().files == 0 {
+        if !self.summary.has_uploads {
             output::print_error(
                 "note: this backup has no uploaded files, so files that were deleted with the accounts are still missing",
             );
@@ -279,7 +291,7 @@ impl<'a> RestoreJob<'a> {
         scope: &RestoreScope,
         secret: Option<&[u8; 32]>,
     ) -> Result<RestoreSummary, CliError> {
-        let uploads = match secret.filter(|_| self.summary.total().files > 0) {
+        let uploads = match secret.filter(|_| self.summary.has_uploads) {
             Some(secret) => self.open_uploads(secret)?,
             None => None,
         };
@@ -291,7 +303,11 @@ impl<'a> RestoreJob<'a> {
         let restored = restore(reader, target, scope, |it| {
             progress.update(it);
         });
-        Box::pin(restored).await.map_err(failed)
+        let restored = Box::pin(restored).await.map_err(failed)?;
+        if let Some(uploads) = uploads.filter(|_| *scope == RestoreScope::All) {
+            uploads.mark().await?;
+        }
+        Ok(restored)
     }
 
     fn open_uploads(&self, secret: &[u8]) -> Result<Option<UploadManager>, NodeError> {

@@ -277,6 +277,11 @@ impl NodeContext {
         let hosts = self.hosts.names.clone();
         let closed = self.hosts.closed_with_subdomains.clone();
         let files = files.map(|it| it.with_accounts(stores.store(), hosts, closed));
+        let archives = self.hosts.retention.clone();
+        let days = move || {
+            rookery_files::longest_retention(archives.get().iter().map(|(_, it)| it.max_age_days))
+        };
+        let files = files.map(|it| it.with_archive_days(days).with_loss_check(stores.store()));
         if let Some(warning) = files::warning(&self.config) {
             tracing::warn!("{warning}");
         }

@@ -42,7 +42,7 @@ const ALLOWED: [(&str, &str); 6] = [
          suspend_host resume_host set_host_quotas set_host_webhook delete_host_webhook export_host \
          create_token list_tokens revoke_token export_room export_pubsub set_group delete_group check_login link_user \
          check_password set_host_scram list_audit_entries create_login_token revoke_login_token clear_history \
-         list_messages set_presence",
+         list_messages set_presence accept_file_loss",
     ),
 ];
 

@@ -149,7 +149,7 @@ async fn a_restore_names_what_a_host_does_not_get_back() {
     server.terminate().await.unwrap();
     server.restart().await.unwrap();
     let plain = server.directory().join("plain").display().to_string();
-    run(server, &format!("backup create | {plain}"));
+    run(server, &format!("backup create --no-uploads | {plain}"));
     run(server, ERASE);
     let account = ["backup", "restore", "--account", "eve@shop.example", &plain];
     let warnings = server.command(&account).unwrap().stderr;

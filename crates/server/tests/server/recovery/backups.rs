@@ -4,7 +4,7 @@ use std::fs;
 
 use rookery_testkit::Server;
 
-use super::fixture::{chat, configure, done, options, refused, run};
+use super::fixture::{add_contact, chat, configure, done, options, refused, run};
 
 const LAST_BACKUP: &str = "rookery_backup_last_success_timestamp_seconds";
 
@@ -64,6 +64,26 @@ async fn generations_are_pruned_by_series_and_the_latest_is_restored() {
     server.restart().await.unwrap();
     assert!(done(&server, &restore).contains("nothing was restored"));
     chat(&server, &server).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_loss_of_any_kind_of_data_is_noticed() {
+    let server = Server::start(options("")).await.unwrap();
+    let backup = server.directory().join("backup");
+    let create = ["backup", "create", backup.to_str().unwrap()];
+    let mut alice = server.log_in("alice", "phone").await.unwrap();
+    add_contact(&mut alice, "carol").await;
+    let card = "<iq type='set' id='v'><vCard xmlns='vcard-temp'><FN>Alice</FN></vCard></iq>";
+    alice.ask("v", card).await.unwrap();
+    alice.tell("alice@localhost", "note").await.unwrap();
+    alice.ping("alice@localhost").await.unwrap();
+    done(&server, &create);
+    assert!(!done(&server, &create).contains("large loss"));
+    done(&server, &["user", "delete", "alice@localhost"]);
+    let printed = done(&server, &create);
+    for kind in ["contacts", "vcard records", "messages of accounts"] {
+        assert!(printed.contains(&format!("{kind}: 1, now 0")), "{printed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

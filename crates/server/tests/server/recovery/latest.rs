@@ -230,6 +230,70 @@ async fn unfit_backups_are_named_and_displace_no_good_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_is_damaged_at_its_end_displaces_no_good_one() {
+    let place = Place::new().await;
+    let good = place.plant(on(-2)).await;
+    let damaged = place.plant(on(-1)).await;
+    let mut bytes = fs::read(place.path(&damaged)).unwrap();
+    bytes.extend(b"after the end");
+    fs::write(place.path(&damaged), bytes).unwrap();
+    let new = place.create("--series daily --keep 2");
+    assert_eq!(place.list(), json!([good, damaged, new]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_cannot_be_checked_is_never_pruned() {
+    let place = Place::new().await;
+    let [failing, newer, old] = [
+        place.plant(on(-3)).await,
+        place.plant(on(-2)).await,
+        place.plant(on(-1)).await,
+    ];
+    // Reading this file fails, also for root.
+    fs::remove_file(place.path(&failing)).unwrap();
+    std::os::unix::fs::symlink(place.folder.path(), place.path(&failing)).unwrap();
+    fs::write(place.path(&newer), "rookery backup 999\n").unwrap();
+    let printed = done(
+        &place.server,
+        &words("backup create --series daily --keep 1"),
+    );
+    for name in [&failing, &newer] {
+        assert!(printed.contains(&format!("{name} is kept")), "{printed}");
+        assert_eq!(place.json("backup list")["states"][name], "unavailable");
+    }
+    assert!(!place.path(&old).exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_backup_before_a_large_loss_stays_until_it_is_deleted() {
+    let place = Place::new().await;
+    let with = |day, accounts| Planted {
+        accounts,
+        ..on(day)
+    };
+    place.plant(with(-4, 41)).await;
+    let last = place.plant(with(-3, 40)).await;
+    place.plant(with(-2, 3)).await;
+    let new = place.create("--series daily --keep 1");
+    assert_eq!(place.list(), json!([last, new]));
+
+    let file = place.path("single");
+    fs::copy(place.path(&last), &file).unwrap();
+    let printed = done(&place.server, &["backup", "create", file.to_str().unwrap()]);
+    let spared = printed.split_once("is kept as ").unwrap().1;
+    let spared = fs::read(spared.split_once(", because").unwrap().0).unwrap();
+    assert!(spared == fs::read(place.path(&last)).unwrap());
+
+    refused(
+        &place.server,
+        &words("backup delete single"),
+        "no dated backup",
+    );
+    done(&place.server, &["backup", "delete", &last]);
+    assert_eq!(place.list(), json!([new]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_server_does_not_guess_among_installations() {
     let foreign = |day, accounts| Planted {
         is_foreign: true,

@@ -9,3 +9,4 @@ mod nothing;
 mod postgres;
 mod standalone;
 mod table;
+mod uploads;

@@ -1,4 +1,4 @@
-//! Lists and deletes uploaded files (XEP-0363).
+//! Lists and deletes uploaded files (XEP-0363), and accepts their loss.
 
 use rookery_files::UploadManager;
 
@@ -116,6 +116,23 @@ impl Operation for DeleteFile {
         deleted
             .then_some(Done {})
             .ok_or_else(|| ErrorCode::NotFound.refuse("there is no such file"))
+    }
+}
+
+/// Continue without the files that the upload directory or bucket has lost.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AcceptFileLoss {}
+
+impl Operation for AcceptFileLoss {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("accept_file_loss", "done", &[])
+        .command("file", "accept-loss")
+        .message("uploads work again, without the lost files");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        uploads(cx)?.mark().await?;
+        Ok(Done {})
     }
 }
 

@@ -137,6 +137,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<stored_xml::SetPrivateXml>(),
     AnyOperation::of::<files::ListFiles>(),
     AnyOperation::of::<files::DeleteFile>(),
+    AnyOperation::of::<files::AcceptFileLoss>(),
     AnyOperation::of::<messages::SendMessage>(),
     AnyOperation::of::<messages::SendStanza>(),
     AnyOperation::of::<announce::Announce>(),

@@ -171,6 +171,7 @@ impl BackupTotalsProto {
         Self {
             hosts: summary.hosts.iter().map(host).collect(),
             missing: summary.missing,
+            has_uploads: summary.has_uploads,
         }
     }
 
@@ -197,6 +198,7 @@ impl BackupTotalsProto {
         BackupSummary {
             hosts: self.hosts.into_iter().map(host).collect::<BTreeMap<_, _>>(),
             missing: self.missing,
+            has_uploads: self.has_uploads,
             ..BackupSummary::default()
         }
     }

@@ -38,6 +38,8 @@ pub(crate) enum BackupRecord {
         account: BareJid,
         name: String,
         size: u64,
+        /// In seconds since the Unix epoch. Releases before 0.4.0 did not record it.
+        uploaded: Option<u64>,
     },
     /// The next bytes of the current uploaded file.
     Chunk(Bytes),
@@ -83,6 +85,8 @@ struct BackupFileProto {
     name: String,
     #[prost(uint64, tag = "3")]
     size: u64,
+    #[prost(uint64, optional, tag = "4")]
+    uploaded: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -198,6 +202,8 @@ struct BackupTotalsProto {
     hosts: Vec<HostTotalsProto>,
     #[prost(uint64, tag = "2")]
     missing: u64,
+    #[prost(bool, tag = "3")]
+    has_uploads: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -276,10 +282,12 @@ impl VersionedRecord for BackupRecord {
                 account,
                 name,
                 size,
+                uploaded,
             } => BackupRecordBody::File(BackupFileProto {
                 account: account.as_str().to_owned(),
                 name: name.clone(),
                 size: *size,
+                uploaded: *uploaded,
             }),
             Self::Chunk(bytes) => BackupRecordBody::Chunk(bytes.clone()),
             Self::Account(copy, end) => {
@@ -319,6 +327,7 @@ impl VersionedRecord for BackupRecord {
                     account: bare(&file.account)?,
                     name: file.name,
                     size: file.size,
+                    uploaded: file.uploaded,
                 },
                 BackupRecordBody::Chunk(bytes) => Self::Chunk(bytes),
                 BackupRecordBody::Account(account) => account.read()?,
