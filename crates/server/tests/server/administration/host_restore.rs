@@ -158,7 +158,7 @@ async fn a_restore_names_what_a_host_does_not_get_back() {
         assert!(warnings.contains(text), "{warnings}");
     }
 
-    run(server, "host add shop.example");
+    run(server, "host add shop.example --keep");
     run(server, "user delete eve@shop.example");
     run(server, "user add owner@shop.example --password other-word");
     assert_eq!(try_run(server, &tenant.restore).0, 5);
