@@ -3,6 +3,8 @@
 //! A running server keeps its settings when its file becomes invalid. That is when operators need their commands most,
 //! so those that do not depend on the invalid settings go on with a warning.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{self, Path, PathBuf};
 
 use rookery_admin::AdminClient;
@@ -17,6 +19,8 @@ const STORE_TABLES: [&str; 3] = ["store", "backup", "uploads"];
 
 /// The file of the Debian package, which its systemd unit names.
 const INSTALLED_FILE: &str = "/etc/rookery/rookery.toml";
+/// The variables that the systemd unit gives the server.
+const INSTALLED_VARIABLES: &str = "/etc/default/rookery";
 /// The variables by which a command names a server that has no file.
 const SERVER_VARIABLES: [&str; 2] = ["ROOKERY_DATA_DIR", "ROOKERY_ADMIN_SOCKET"];
 
@@ -34,12 +38,11 @@ pub(crate) fn to_serve(file: Option<PathBuf>) -> Result<LoadedConfig, CliError> 
 /// Loads a configuration to check it. For the installed one, root continues as the service's user, who can read fewer files.
 pub(crate) fn to_check(file: Option<PathBuf>) -> Result<LoadedConfig, CliError> {
     let loaded = load(file)?;
-    let path = loaded.file.as_ref().and_then(|it| path::absolute(it).ok());
-    if path.is_none_or(|it| it != Path::new(INSTALLED_FILE)) {
+    if !is_installed_file(loaded.file.as_deref()) {
         return Ok(loaded);
     }
     DataDirectory::switch_to_owner(&loaded.config.data_dir)?;
-    load(loaded.file)
+    Ok(rookery_config::load(&loaded.sources)?)
 }
 
 /// Loads the configuration of the server that a command is meant for.
@@ -102,8 +105,36 @@ fn load_if(
     Ok(config)
 }
 
-/// Adds the installed file, unless the caller has named a server, or a development server has its data here.
+fn is_installed_file(file: Option<&Path>) -> bool {
+    let path = file.and_then(|it| path::absolute(it).ok());
+    path.is_some_and(|it| it == Path::new(INSTALLED_FILE))
+}
+
+/// Adds the service's variables to the installed file, because they can name another store. The caller's own go first.
 fn sources(file: Option<PathBuf>) -> ConfigSources {
+    let mut sources = with_installed_file(file);
+    if is_installed_file(sources.file().as_deref())
+        && let Ok(text) = fs::read_to_string(INSTALLED_VARIABLES)
+    {
+        let mut variables: BTreeMap<_, _> = text.lines().filter_map(assignment).collect();
+        variables.extend(sources.variables);
+        sources.variables = variables.into_iter().collect();
+    }
+    sources
+}
+
+/// Reads a line of systemd's `EnvironmentFile=`, which expands nothing.
+fn assignment(line: &str) -> Option<(String, String)> {
+    let (name, value) = line.split_once('=')?;
+    let value = match value.trim() {
+        quoted if quoted.starts_with(['"', '\'']) => shlex::split(quoted)?.concat(),
+        plain => plain.to_owned(),
+    };
+    Some((name.trim().to_owned(), value)).filter(|it| it.0.starts_with("ROOKERY_"))
+}
+
+/// Adds the installed file, unless the caller has named a server, or a development server has its data here.
+fn with_installed_file(file: Option<PathBuf>) -> ConfigSources {
     let mut sources = given(file);
     let variables = || sources.variables.iter().map(|(name, _)| name.as_str());
     if sources.file().is_some() || variables().any(|it| SERVER_VARIABLES.contains(&it)) {
@@ -135,5 +166,25 @@ fn given(file: Option<PathBuf>) -> ConfigSources {
     ConfigSources {
         file,
         variables: variables.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_service_s_variables_are_read_as_systemd_reads_them() {
+        for (line, value) in [
+            ("ROOKERY_A=a $b=#c \r", Some("a $b=#c")),
+            (" ROOKERY_A = \"a \\\"$b\"", Some("a \"$b")),
+            ("ROOKERY_A='a\\b'", Some("a\\b")),
+            ("ROOKERY_A=", Some("")),
+            ("#ROOKERY_A=a", None),
+            ("OTHER=a", None),
+        ] {
+            let expected = value.map(|it| ("ROOKERY_A".to_owned(), it.to_owned()));
+            assert_eq!(assignment(line), expected, "{line}");
+        }
     }
 }

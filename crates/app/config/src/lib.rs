@@ -14,6 +14,7 @@ mod hints;
 mod host_options;
 mod keys;
 mod load;
+mod paths;
 mod problem;
 pub mod reference;
 mod sections;

@@ -8,7 +8,7 @@ use crate::keys::{ConfigKey, ConfigKeys};
 use crate::problem::{ConfigProblem, ConfigProblems, SettingOrigin};
 use crate::sections::RookeryConfig;
 use crate::text;
-use crate::{check, environment, file};
+use crate::{check, environment, file, paths};
 
 /// Where the configuration comes from.
 #[derive(Clone, Default)]
@@ -62,8 +62,12 @@ pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigProblems> {
         None => Default::default(),
     };
     let variables = sources.variables.clone();
+    let mut draft = PartiallyLoadedConfig::read(&name, &text, &variables);
+    if let Some(file) = &file {
+        paths::resolve(file, &mut draft);
+    }
     Ok(LoadedConfig {
-        config: parse(&name, &text, &variables)?,
+        config: draft.finish()?,
         is_empty: text.trim().is_empty(),
         sources: ConfigSources {
             file: file.clone(),
@@ -84,6 +88,9 @@ pub fn load_usable(sources: &ConfigSources) -> Option<RookeryConfig> {
     let (keys, mut draft) = (ConfigKeys::new(), PartiallyLoadedConfig::default());
     file::read_despite_errors(&keys, &text.unwrap_or_default(), &mut draft);
     environment::read(&keys, &sources.variables, &mut draft);
+    if let Some(file) = sources.file() {
+        paths::resolve(&file, &mut draft);
+    }
     if let Some(toml::Value::Table(admin)) = draft.table.get_mut("admin") {
         // A token without its invalid field may be incomplete, and must not take `admin.socket` with it.
         admin.remove("token");
@@ -104,11 +111,7 @@ pub fn parse(
     text: &str,
     variables: &[(String, String)],
 ) -> Result<RookeryConfig, ConfigProblems> {
-    let keys = ConfigKeys::new();
-    let mut draft = PartiallyLoadedConfig::default();
-    file::read(&keys, name, text, &mut draft);
-    environment::read(&keys, variables, &mut draft);
-    draft.finish()
+    PartiallyLoadedConfig::read(name, text, variables).finish()
 }
 
 fn read_file(path: &Path) -> Result<String, ConfigProblem> {
@@ -170,6 +173,13 @@ impl fmt::Debug for ConfigSources {
 // === impl PartiallyLoadedConfig ===
 
 impl PartiallyLoadedConfig {
+    fn read(name: &str, text: &str, variables: &[(String, String)]) -> Self {
+        let (keys, mut draft) = (ConfigKeys::new(), Self::default());
+        file::read(&keys, name, text, &mut draft);
+        environment::read(&keys, variables, &mut draft);
+        draft
+    }
+
     pub(crate) fn problem(&mut self, origin: SettingOrigin, key: &str, text: String) {
         self.problems.push(ConfigProblem {
             origin,
@@ -201,7 +211,7 @@ impl PartiallyLoadedConfig {
 
     /// The file line or environment variable where the setting at `path` was set. If it was not
     /// set, falls back to the origin of the nearest enclosing table.
-    fn origin(&self, path: &str) -> SettingOrigin {
+    pub(crate) fn origin(&self, path: &str) -> SettingOrigin {
         let mut path = path;
         loop {
             match (self.origins.get(path), path.rsplit_once('.')) {
@@ -241,7 +251,7 @@ pub(crate) fn check_deserializes(
 }
 
 /// Removes the array indices from a path: `host.0.name` becomes `host.name`.
-fn without_indices(path: &str) -> String {
+pub(crate) fn without_indices(path: &str) -> String {
     let names = path
         .split('.')
         .filter(|name| name.parse::<usize>().is_err());

@@ -10,6 +10,7 @@ This page is printed by `rookery config reference`; do not edit it. The same set
 
 Rookery reads one TOML file, given by `--config FILE` or `ROOKERY_CONFIG`. The default is `rookery.toml` in the
 working directory. Without a file, all settings have their defaults, and you get a development server on loopback.
+A relative path in the file, and the default `data_dir`, start at the file's directory.
 
 An environment variable can override each key. Its name is `ROOKERY_` followed by the key's path in upper case,
 with `_` for each dot. Separate list items with commas:

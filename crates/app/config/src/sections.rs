@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct RookeryConfig {
     /// The directory for all of the server's data: accounts, messages, secrets, the development certificate. It is
     /// created at the first start, readable only by the server's user. Like every path, it is relative to the
-    /// working directory.
+    /// configuration file's directory.
     pub data_dir: PathBuf,
     /// The served domains, one `[[host]]` table each.
     pub host: Vec<HostSection>,

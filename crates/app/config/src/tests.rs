@@ -35,7 +35,13 @@ fn read(
     };
     let directory = format!("{}/", written.path.parent().unwrap().display());
     load(&sources)
-        .map(|loaded| loaded.config)
+        .map(|loaded| {
+            let mut config = loaded.config;
+            if let Ok(relative) = config.data_dir.strip_prefix(&directory) {
+                config.data_dir = relative.to_owned();
+            }
+            config
+        })
         .map_err(|problems| {
             let lines = problems.to_string();
             lines

@@ -396,3 +396,39 @@ fn erase(folder: &Path, account: &str) {
         log.close().await;
     });
 }
+
+#[test]
+fn a_file_names_the_same_store_in_every_directory() {
+    let (server, elsewhere) = (WorkDir::with_fast_hashing(), WorkDir::with_fast_hashing());
+    let file = server.path().join("rookery.toml");
+    let add = |user| {
+        let file = file.to_str().unwrap();
+        elsewhere.run(&[
+            "--config",
+            file,
+            "user",
+            "add",
+            user,
+            "--password",
+            "a long secret",
+        ])
+    };
+    assert_eq!(add("alice@localhost").code, 0);
+    assert!(server.run(&["user", "list"]).out.contains("alice"));
+    assert!(!elsewhere.path().join("rookery-data").exists());
+
+    // A server may have kept its data in the working directory.
+    elsewhere.run(&[
+        "user",
+        "add",
+        "carol@localhost",
+        "--password",
+        "a long secret",
+    ]);
+    let refused = add("bob@localhost");
+    assert!(
+        refused.code == 2 && refused.err.contains("absolute path"),
+        "{refused:?}"
+    );
+    assert!(!server.run(&["user", "list"]).out.contains("bob"));
+}
