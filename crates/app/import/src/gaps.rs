@@ -1,8 +1,8 @@
-//! Notices a source that lacks a part of what an earlier pass has imported. A later pass would take that for deletions.
+//! Notices a source that lacks a part of the data. A later pass would take that for deletions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use rookery_import_stream::{AccountData, Record};
+use rookery_import_stream::{AccountData, Record, Report};
 
 use crate::ImportError;
 use crate::owners::{Owner, OwnerKind, Owners};
@@ -49,6 +49,18 @@ impl Section {
             Record::Upload(_) => Self::Uploads,
             _ => return None,
         })
+    }
+}
+
+/// Reports the accounts that use an archive, if the source has none for their whole domain.
+pub(crate) fn report_missing_archives(owners: &Owners<'_>, report: &mut Report) {
+    let with_archive = owners.list.iter().filter(|it| it.archive.all().count > 0);
+    let domains: HashSet<_> = with_archive.map(|it| it.jid.domain()).collect();
+    for owner in owners.list.iter().filter(|it| it.has_log()) {
+        if owner.contents.wants_archive && !domains.contains(owner.jid.domain()) {
+            let what = "accounts with archive preferences, on a host without any archived message; also name the archives' database";
+            report.lost(what, 1, &owner.jid);
+        }
     }
 }
 

@@ -57,6 +57,12 @@ fn note(contents: &mut Contents, record: &Record) {
         Record::Account(AccountData::Deleted) => contents.is_deleted = true,
         Record::Account(data) => {
             contents.has_login |= is_login(data);
+            if let AccountData::ArchivePreferences {
+                default, always, ..
+            } = data
+            {
+                contents.wants_archive = default.as_deref() != Some("never") || !always.is_empty();
+            }
             contents.has_account_data = true;
         }
         Record::Room(data) => contents.has_room |= matches!(data, RoomData::Room(_)),

@@ -38,6 +38,8 @@ pub(crate) struct Contents {
     pub(crate) has_room: bool,
     pub(crate) has_pubsub: bool,
     pub(crate) has_host_data: bool,
+    /// Whether the account has asked for some messages to be archived.
+    pub(crate) wants_archive: bool,
     pub(crate) has_damage: bool,
     pub(crate) is_in_group: bool,
     pub(crate) is_deleted: bool,

@@ -25,7 +25,7 @@ use crate::owners::{Digest, Owners};
 use crate::plan::{self, Action, Origin};
 use crate::survey::Survey;
 use crate::writer::{Writer, Written};
-use crate::{ImportError, Journal, Outcome, Phase, Progress, check, survey};
+use crate::{ImportError, Journal, Outcome, Phase, Progress, check, gaps, survey};
 
 /// An import of one source. Its methods block, and must be called outside the runtime.
 pub struct Import<'a> {
@@ -124,6 +124,7 @@ impl<'a> Import<'a> {
             report,
         )?;
         check::archives(&owners, report);
+        gaps::report_missing_archives(&owners, report);
         Ok(())
     }
 
@@ -158,6 +159,7 @@ impl<'a> Import<'a> {
         plan::decide(&mut owners, origin, options, outcome)?;
         self.read_rewritten(&context, &mut owners, &mut messages, &mut outcome.report)?;
         check::archives(&owners, &mut outcome.report);
+        gaps::report_missing_archives(&owners, &mut outcome.report);
         if !outcome.report.limits.is_empty() && !options.allows_loss {
             let settings: Vec<_> = outcome.report.limits.keys().copied().collect();
             return Err(ImportError::Refused(format!(

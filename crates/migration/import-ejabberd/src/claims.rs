@@ -1,6 +1,6 @@
 //! Decides which source has a module's data. A module that has moved to another database leaves its old rows behind.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use rookery_import_config::{AUTH, Backend, Storage};
 use rookery_import_stream::{ReadError, Report};
@@ -13,6 +13,10 @@ pub(crate) struct Claims {
     /// The last table and domain of the current source, and whether they are in use.
     last: (String, String, bool),
     source: usize,
+    /// Whether an earlier source was the same database, named for another host.
+    is_repeated: bool,
+    /// The hosts that have got the rows of a database without the column `server_host`.
+    pub(crate) sole_hosts: HashSet<String>,
 }
 
 fn module_of(table: &str) -> Option<&'static str> {
@@ -50,20 +54,28 @@ pub(crate) fn check_complete(storage: &Storage, given: &[Backend]) -> Result<(),
 }
 
 impl Claims {
-    pub(crate) fn next_source(&mut self) {
+    pub(crate) fn next_source(&mut self, is_repeated: bool) {
         self.source += 1;
+        self.is_repeated = is_repeated;
         self.last = Default::default();
     }
 
-    /// Reports the SQL databases of which no source had a row.
-    pub(crate) fn report_missing(&self, storage: &Storage, report: &mut Report) {
+    /// Reports the hosts without rows, unless a source shows that they have none.
+    pub(crate) fn report_missing(&self, storage: &Storage, sources: usize, report: &mut Report) {
+        let from_sql = self.taken.keys().filter(|it| it.2 == Some(Backend::Sql));
+        let has_rows: HashSet<_> = from_sql.map(|it| &it.1).collect();
         for (database, hosts) in &storage.sql_databases {
-            let mut taken = self.taken.keys();
-            if !taken.any(|it| it.2 == Some(Backend::Sql) && hosts.contains(&it.1)) {
-                let what = format!("hosts whose data is in the {database}; also name that");
-                for host in hosts {
-                    report.lost(&what, 1, host);
-                }
+            let what = if hosts.iter().any(|it| self.sole_hosts.contains(it)) {
+                format!("hosts that share the {database}; also name it as HOST=SOURCE for each")
+            } else if storage.sql_databases.len() > sources
+                && !hosts.iter().any(|it| has_rows.contains(it))
+            {
+                format!("hosts whose data is in the {database}; also name that")
+            } else {
+                continue;
+            };
+            for host in hosts.iter().filter(|it| !has_rows.contains(it)) {
+                report.lost(&what, 1, host);
             }
         }
     }
@@ -85,7 +97,7 @@ impl Claims {
             let is_used = self.claim(storage, backend, table, domain)?;
             self.last = (table.to_owned(), domain.to_owned(), is_used);
         }
-        if !self.last.2 {
+        if !self.last.2 && !self.is_repeated {
             let what =
                 format!("rows of table {table} in a database that its module no longer uses");
             report.omitted(&what, 1, domain);
@@ -110,6 +122,9 @@ impl Claims {
         let key = (module, domain.to_owned(), configured.map(|_| backend));
         if *self.taken.entry(key).or_insert(self.source) == self.source {
             return Ok(true);
+        }
+        if self.is_repeated {
+            return Ok(false);
         }
         let remedy = match (storage, configured) {
             (None, _) => "add --ejabberd-config, which tells the current one",

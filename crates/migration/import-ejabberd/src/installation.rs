@@ -31,9 +31,7 @@ pub fn read(
         Database::Mnesia(_) => Backend::Mnesia,
     });
     let given: Vec<_> = given.collect();
-    // With a source for each database, a host without rows has no data.
     let sql_sources = given.iter().filter(|it| **it == Backend::Sql).count();
-    let short = storage.filter(|it| it.sql_databases.len() > sql_sources);
     if let Some(storage) = storage {
         claims::check_complete(storage, &given)?;
         for docroot in storage
@@ -46,22 +44,40 @@ pub fn read(
         }
     }
     read_with(options, storage, sink, &|pending, sink| {
+        let mut named = Vec::new();
         for database in databases {
-            pending.claims.next_source();
             match *database {
                 Database::Sql(source, host) => {
+                    let sharing = sharing_hosts(storage, host);
+                    let is_repeated = sharing.iter().any(|it| named.contains(&it.as_str()));
+                    pending.claims.next_source(is_repeated);
+                    named.extend(host);
                     let mut options = options.clone();
                     options.host = host.map(str::to_owned).or(options.host);
+                    // Rows that point to one of these hosts do not overrule the name.
+                    options.hosts.retain(|it| !sharing.contains(&it));
                     sql::read(source, &options, pending, sink)?;
                 }
-                Database::Mnesia(path) => mnesia::read_file(path, pending, sink)?,
+                Database::Mnesia(path) => {
+                    pending.claims.next_source(false);
+                    mnesia::read_file(path, pending, sink)?;
+                }
             }
         }
-        if let Some(storage) = short.filter(|_| sink.only_archives_of().is_none()) {
-            pending.claims.report_missing(storage, sink.report());
+        if let Some(storage) = storage.filter(|_| sink.only_archives_of().is_none()) {
+            let claims = &pending.claims;
+            claims.report_missing(storage, sql_sources, sink.report());
         }
         Ok(())
     })
+}
+
+/// The other hosts that use the SQL database of `host`.
+fn sharing_hosts<'a>(storage: Option<&'a Storage>, host: Option<&str>) -> Vec<&'a String> {
+    let is_host = |it: &String| Some(it.as_str()) == host;
+    let databases = storage.into_iter().flat_map(|it| it.sql_databases.values());
+    let own = databases.filter(|hosts| hosts.iter().any(is_host));
+    own.flatten().filter(|it| !is_host(it)).collect()
 }
 
 /// Reads all rows of all databases.

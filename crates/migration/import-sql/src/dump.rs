@@ -178,10 +178,10 @@ impl Dump<'_, '_> {
             } else {
                 charset
             };
-            self.scan.sink.report().warn(format!(
-                "{} was dumped as {charset}, which replaces every emoji by `?`; dump again with --default-character-set=utf8mb4",
-                self.file
-            ));
+            let what = format!(
+                "dumps in {charset}, which replaces every emoji by `?`; dump again with --default-character-set=utf8mb4"
+            );
+            self.scan.sink.report().lost(&what, 1, &self.file);
         }
     }
 

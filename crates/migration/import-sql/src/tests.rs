@@ -128,7 +128,8 @@ fn mysqldump_continues_after_a_damaged_line() {
         (report.damaged, &*report.damage[0].place),
         (1, "t in dump:6")
     );
-    assert!(report.warnings.first().unwrap().contains("utf8mb3"));
+    let mut lost = report.omissions.iter().filter(|it| it.1.needs_action);
+    assert!(lost.any(|it| it.0.contains("utf8mb3")));
 }
 
 #[test]

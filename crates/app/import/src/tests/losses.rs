@@ -93,3 +93,19 @@ fn old_messages_of_a_room_without_an_archive_need_action() {
         assert_eq!(affected(&old, "archive is off").len(), expected);
     }
 }
+
+#[test]
+fn archive_preferences_without_any_archive_need_action() {
+    let preferences = |default: &str| AccountData::ArchivePreferences {
+        default: Some(default.to_owned()),
+        always: Vec::new(),
+        never: Vec::new(),
+    };
+    let mut old = with(&[
+        ("a@localhost", &[AccountData::Exists, preferences("roster")]),
+        ("b@localhost", &[AccountData::Exists, preferences("never")]),
+    ]);
+    assert_eq!(affected(&old, "archive preferences"), ["a@localhost"]);
+    old.receive("c@localhost", RECENTLY, true, false);
+    assert!(affected(&old, "archive preferences").is_empty());
+}

@@ -158,6 +158,7 @@ impl RowReader for Reader<'_> {
         };
         if std::mem::take(&mut self.needs_host) {
             self.host = self.hosts.claim(self.options, sink.report())?;
+            self.pending.claims.sole_hosts.insert(self.host.clone());
         }
         let found = self.find_owner(layout.owner, row);
         if self

@@ -74,15 +74,21 @@ fn an_unknown_database_is_refused_and_an_external_one_is_not() {
 
 #[test]
 fn each_host_s_database_is_named_or_reported() {
+    check_two_hosts("'@HOST@'", USERS);
+}
+
+#[test]
+fn each_host_of_a_shared_database_is_named_or_reported() {
+    check_two_hosts("shared", &format!("{USERS}{ROOM}"));
+}
+
+fn check_two_hosts(database: &str, rows: &str) {
     let directory = tempfile::tempdir().unwrap();
     let config = directory.path().join("ejabberd.yml");
-    fs::write(
-        &config,
-        "hosts: [g, h]\ndefault_db: sql\nsql_database: '@HOST@'",
-    )
-    .unwrap();
+    let yaml = "hosts: [g, h]\ndefault_db: sql\nmodules: {mod_muc: {}}";
+    fs::write(&config, format!("{yaml}\nsql_database: {database}")).unwrap();
     let storage = rookery_import_config::translate(&config).unwrap().storage;
-    let sql = SqlSource::from_dump(USERS);
+    let sql = SqlSource::from_dump(rows);
     let both = ["g", "h"].map(|it| Database::Sql(&sql, Some(it)));
     for (given, missing) in [(2, vec![]), (1, vec!["h"])] {
         let mut sink = MemorySink::default();
@@ -94,7 +100,11 @@ fn each_host_s_database_is_named_or_reported() {
         )
         .unwrap();
         assert_eq!(records(&sink, "a@g"), [password("secret")]);
-        assert_eq!(records(&sink, "a@h").len(), given - 1);
+        let has_password = records(&sink, "a@h").contains(&password("secret"));
+        assert_eq!(has_password, given == 2);
+        let rooms = records(&sink, "r@conference.h").into_iter();
+        let rooms = rooms.filter(|it| matches!(it, Record::Room(RoomData::Room(_))));
+        assert_eq!(rooms.count(), usize::from(rows.contains(ROOM)));
         let lost = sink.report.omissions.values().filter(|it| it.needs_action);
         assert_eq!(
             lost.flat_map(|it| &it.affected).collect::<Vec<_>>(),
