@@ -50,7 +50,7 @@ pub enum ClusterError {
     /// Another node of the cluster runs a version that this one cannot work with, although their protocol version is
     /// the same.
     #[error(
-        "the node at {address} runs Rookery 0.1.0 or older, which cannot run beside this version: upgrade one \
+        "the node at {address} runs Rookery 0.2.0 or older, which cannot run beside this version: upgrade one \
          version at a time, or stop all nodes before you start this version (docs/operations/upgrading.md)"
     )]
     UnsupportedPeer {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt, stream};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{MemberId, NodeProcessId, RoutingCommand, RoutingCommandResult};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -21,10 +20,9 @@ use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::member::RaftMember;
 use crate::node::{ClusterNodeSettings, VERSIONS};
-use crate::peer_api::PeerRpcClient;
 use crate::raft::NodeAddress;
 use crate::retry::StartupStepBackoff;
-use crate::{forwarding, lease, reform};
+use crate::{lease, reform};
 
 /// If a starting node's Raft proposal is not committed within this time, the node asks its peers
 /// for the current leader and node addresses. The values on its own disk may be outdated.
@@ -124,7 +122,7 @@ impl NodeProcessRegistrar<'_> {
         let (answer, proposed_at) = self.commit(&register).await?;
         match answer {
             RoutingCommandResult::Registered(run) => {
-                self.check_peer_versions(run).await?;
+                self.check_peer_versions().await?;
                 Ok(RegisteredNodeProcess { run, proposed_at })
             }
             RoutingCommandResult::Refused(refusal) => Err(ClusterError::Refused(refusal)),
@@ -132,27 +130,22 @@ impl NodeProcessRegistrar<'_> {
         }
     }
 
-    /// Fails if a running peer is too old. Only its answer to a forwarding stream shows that. A peer that does not
-    /// answer passes.
-    async fn check_peer_versions(&self, run: NodeProcessId) -> Result<(), ClusterError> {
-        let (peers, members) = (
-            &self.member.peers.for_run(run.0),
-            self.member.table.members(),
-        );
-        let check = |address: String| async move {
-            let first = async {
-                let answers = peers.forward(&address, stream::pending().boxed());
-                answers.await.ok()?.next().await?.ok()
-            };
-            match timeout(VERSION_CHECK_TIMEOUT, first).await {
-                Ok(Some(first)) => forwarding::check_version(&address, &first),
+    /// Fails if a running peer is too old: releases before 0.3.0 do not name themselves. A peer that does not answer passes.
+    async fn check_peer_versions(&self) -> Result<(), ClusterError> {
+        let (peers, members) = (&self.member.peers, self.member.table.members());
+        let check = |id: u64, address: Arc<str>| async move {
+            match timeout(VERSION_CHECK_TIMEOUT, peers.status(id, &address)).await {
+                Ok(Some(status)) if status.member == id && status.release.is_empty() => {
+                    let address = peers.address(id, &address);
+                    Err(ClusterError::UnsupportedPeer { address })
+                }
                 _ => Ok(()),
             }
         };
         let running = members
             .iter()
             .filter(|(id, it)| id.0 != self.member.identity.member && it.run.is_some());
-        let checks = running.map(|(id, it)| check(peers.address(id.0, &it.address)));
+        let checks = running.map(|(id, it)| check(id.0, Arc::clone(&it.address)));
         try_join_all(checks).await.map(drop)
     }
 

@@ -48,7 +48,6 @@ pub(crate) use metrics::ForwardingMetrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
 use receiving::PeerInbox;
-pub(crate) use sending::check_version;
 
 /// Size limits of the queue of messages to one other node.
 ///

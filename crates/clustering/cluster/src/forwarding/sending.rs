@@ -14,7 +14,6 @@ use tonic::Status;
 use super::PeerForwarderState;
 use super::pace::SendPacer;
 use super::peer_queue::{PeerQueue, PeerQueueDepth};
-use crate::error::ClusterError;
 
 /// Delay before reconnecting after the first failure. It doubles after each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -84,10 +83,6 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
                 "the peer has restarted, or another node has its address",
             ));
         }
-        if let Err(error) = check_version(&queue.address, &first) {
-            // The peer has started after this node, and serves clients. Closing the stream would strand their stanzas.
-            tracing::error!("{error}");
-        }
         queue.metrics.connected.increment();
         queue.progress(&first);
         queue.open(stream, &first);
@@ -97,15 +92,6 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
         Err::<(), _>(ended())
     };
     talk.await.err().unwrap_or_else(|| Status::ok("ended"))
-}
-
-/// Fails if the first progress report of the peer at `address` shows a version that is too old.
-pub(crate) fn check_version(address: &str, first: &wire::Progress) -> Result<(), ClusterError> {
-    if first.move_confirmations {
-        return Ok(());
-    }
-    let address = address.to_owned();
-    Err(ClusterError::UnsupportedPeer { address })
 }
 
 // === impl OutgoingBatchStream ===

@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
 use rookery_routing::{ProtocolVersionRange, RoutingCommand, RoutingCommandResult};
 use rookery_wire::RpcCallerIdentity;
-use rookery_wire::forwarding::forwarding_server::{Forwarding, ForwardingServer};
-use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::leases::RenewRequest;
 use rookery_wire::leases::leases_client::LeasesClient;
+use rookery_wire::raft::directory_server::{Directory, DirectoryServer};
+use rookery_wire::raft::{Nothing, SecretResponse, StatusRequest, StatusResponse};
 use tonic::transport::Endpoint;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status};
 
 use crate::running::{new, start};
 
@@ -36,23 +34,27 @@ async fn a_peer_of_version_0_0_2_gets_no_lease_and_is_told_the_upgrade_path() {
     node.stop().await;
 }
 
-/// A peer that only answers forwarding streams, with this first report.
-struct Peer(Progress);
+/// A peer that only answers status requests, and names no release.
+struct Peer {
+    member: u64,
+}
 
 #[tonic::async_trait]
-impl Forwarding for Peer {
-    type ForwardStream = BoxStream<'static, Result<Progress, Status>>;
+impl Directory for Peer {
+    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        Ok(Response::new(StatusResponse {
+            member: self.member,
+            ..StatusResponse::default()
+        }))
+    }
 
-    async fn forward(
-        &self,
-        _: Request<Streaming<Batch>>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
-        Ok(Response::new(stream::iter([Ok(self.0.clone())]).boxed()))
+    async fn secret(&self, _: Request<Nothing>) -> Result<Response<SecretResponse>, Status> {
+        Err(Status::unimplemented("secret"))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_does_not_start_beside_a_peer_of_version_0_1_0() {
+async fn a_node_does_not_start_beside_a_peer_of_version_0_2_0() {
     let founder = new(&[]).await;
     let listener = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
@@ -62,16 +64,13 @@ async fn a_node_does_not_start_beside_a_peer_of_version_0_1_0() {
         address: Arc::clone(&address),
         versions,
     };
-    let peer = ForwardingServer::new(Peer(Progress {
-        original_indexes: true,
-        ..Progress::default()
-    }));
-    let serving = tonic::transport::Server::builder().serve_with_incoming(peer, listener);
-    let serving = async move { serving.await.unwrap() };
-    founder.scope.spawn("old peer", serving).unwrap();
     let Ok(RoutingCommandResult::Admitted(member)) = founder.node.propose(&admit).await else {
         panic!("not admitted");
     };
+    let peer = DirectoryServer::new(Peer { member: member.0 });
+    let serving = tonic::transport::Server::builder().serve_with_incoming(peer, listener);
+    let serving = async move { serving.await.unwrap() };
+    founder.scope.spawn("old peer", serving).unwrap();
     let register = RoutingCommand::Register {
         member,
         nonce: 1,
