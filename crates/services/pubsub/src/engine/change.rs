@@ -77,11 +77,6 @@ pub struct PubsubChangeResult {
 // === impl PubsubNodeChange ===
 
 impl PubsubNodeChange {
-    /// The name of the node.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Computes the store writes and the result of this change. A caller with several changes stores all their writes
     /// together.
     ///
