@@ -32,9 +32,6 @@ pub(crate) struct StoredMessageInfo {
     /// The sequence number that the simulation gave the message.
     pub(crate) number: u64,
     pub(crate) is_owed: bool,
-    /// Whether the message was stored for the archive only, not for delivery: it is the sender's copy, or the
-    /// recipient's offline queue was full.
-    pub(crate) is_only_archived: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -147,11 +144,7 @@ impl DiskState {
                     let number = inspect::number_in(&row.message.payload);
                     if let (AppendOutcome::Stored(id), Some(number)) = (answer, number) {
                         let is_owed = row.message.purpose.is_owed();
-                        let info = StoredMessageInfo {
-                            number,
-                            is_owed,
-                            is_only_archived: !is_owed,
-                        };
+                        let info = StoredMessageInfo { number, is_owed };
                         self.rows.insert((row.account.clone(), *id), info);
                     }
                 }

@@ -20,7 +20,6 @@ pub struct RouterConfig {
     /// Policy for IQ requests to a full JID from senders who may not see its presence (RFC 6121 §8.5.3.1).
     pub iq_from_strangers: StrangerIqPolicy,
     /// Whether remote JIDs with emoji in their localpart may send chat messages and subscription requests, and use rooms.
-    /// Version 0.1.0 cannot read records with such a JID, so turn this on once you will not roll back.
     /// Remote rooms and components with such JIDs always work.
     pub remote_emoji_jids: bool,
     /// Maximum contacts in one roster.
@@ -37,11 +36,11 @@ pub struct RouterConfig {
     /// domain that has sent the most. If none can be dropped, the new request gets
     /// `resource-constraint`.
     pub subscription_requests: usize,
-    /// Maximum offline messages for one account, which the first client to come online receives (XEP-0160). Further
-    /// messages are only archived; if the account has no archive, they bounce with `service-unavailable`. Messages
-    /// that arrived while a client was online do not count.
+    /// Offline messages that one sender may leave for an account (XEP-0160). Senders who are not its contacts may leave ten
+    /// times as many together. Further messages are still delivered if the account archives them, until 100,000 wait. All
+    /// others bounce with `service-unavailable`. Messages that arrived while a client was online do not count.
     pub offline_messages: usize,
-    /// Maximum total size of one account's offline messages, in bytes. Exceeding it has the same effect as exceeding
+    /// Total size of the offline messages that one sender may leave for an account, in bytes. It applies like
     /// `offline_messages`.
     pub offline_bytes: u64,
     /// Seconds for which a client counts as in use after its user has written a message. While one
@@ -102,7 +101,7 @@ pub enum StrangerIqPolicy {
     Refuse,
 }
 
-/// The limits on one account's offline messages.
+/// The allowance of each sender of offline messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OfflineStorageLimits {
     pub(crate) messages: usize,
@@ -147,7 +146,7 @@ impl RouterConfig {
         window.half().half()
     }
 
-    /// The limits on one account's offline messages.
+    /// The allowance of each sender of offline messages.
     pub(crate) fn offline_limit(&self) -> OfflineStorageLimits {
         OfflineStorageLimits {
             messages: self.offline_messages,
@@ -162,7 +161,7 @@ impl Default for RouterConfig {
             sessions_per_account: 100,
             resource_conflict: BindConflictPolicy::TerminateOld,
             iq_from_strangers: StrangerIqPolicy::Deliver,
-            remote_emoji_jids: false,
+            remote_emoji_jids: true,
             roster_items: 1000,
             roster_groups: 50,
             roster_name_bytes: 1023,

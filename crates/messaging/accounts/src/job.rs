@@ -25,6 +25,9 @@ use crate::tombstones::PendingRetraction;
 /// appends are written alone, so that they do not delay the others.
 const SMALL_APPEND_BYTES: usize = 32 * 1024;
 
+/// How many headers of unconfirmed messages are read at a time.
+const SUMMARY_PAGE_ROWS: usize = 2000;
+
 /// A batch of store operations for one account.
 pub struct AccountStoreJob {
     account: BareJid,
@@ -161,12 +164,17 @@ impl AccountStoreJob {
             let appended = log.append(self.append).await;
             appended.map_or_else(|_| StoreJobResults::unknown(), StoreJobResults::appended)
         };
-        answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
-        answers.roster = roster;
         // Replace a retracted message with its tombstone before clients are told of the retraction (XEP-0424).
         for retraction in self.retractions {
-            retraction.apply(log, &self.account).await;
+            if let Err(error) = retraction.apply(log, &self.account).await
+                && !answers.uncertain
+            {
+                tracing::warn!(account = %self.account, %error, "cannot replace a retracted message with a tombstone; its write counts as failed");
+                answers = StoreJobResults::unknown();
+            }
         }
+        answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
+        answers.roster = roster;
         for update in self.data {
             answers
                 .data
@@ -205,8 +213,8 @@ impl MessageLogSummary {
         let mut owed = Vec::new();
         loop {
             let after = owed.last().map(|row: &MessageRowHeader| row.id);
-            let page = log.list_owed(account, after, PAGE_ROWS).await?;
-            let is_last = page.len() < PAGE_ROWS;
+            let page = log.list_owed(account, after, SUMMARY_PAGE_ROWS).await?;
+            let is_last = page.len() < SUMMARY_PAGE_ROWS;
             owed.extend(page);
             if is_last {
                 return Ok(Self { span, owed });

@@ -1,11 +1,11 @@
-//! Replaces retracted messages with tombstones in an account's archive (XEP-0424 §4).
+//! Replaces retracted messages with tombstones in an account's archive and offline messages (XEP-0424 §4).
 
 use rookery_archive::tombstone::{retracts, tombstone};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageIdDigest, MessageLog,
-    MessageLogPagingExt as _, MessageRow, StoredMessageId,
+    MessageLogPagingExt as _, MessageLogScan, MessageRow, PAGE_BYTES, StoredMessageId,
 };
 
 use crate::account::PendingMessageAppend;
@@ -16,6 +16,10 @@ const MAX_CANDIDATES: usize = 16;
 
 /// How many later messages are searched for corrections of the retracted one.
 const MAX_LATER_MESSAGES: usize = 100;
+
+/// The undelivered messages are searched in at most this many pages of this many messages.
+const MAX_OWED_PAGES: usize = 16;
+const OWED_PAGE_ROWS: usize = 1000;
 
 /// A message retraction (XEP-0424) that is being appended to an account's message log.
 pub(super) struct PendingRetraction {
@@ -41,15 +45,13 @@ impl PendingRetraction {
         })
     }
 
-    /// Replaces the retracted message in the archive of `account` with a tombstone. On failure the message stays.
-    pub(super) async fn apply(self, log: &dyn MessageLog, account: &BareJid) {
-        if let Err(error) = self.try_apply(log, account).await {
-            tracing::warn!(%account, %error, "retracted message is still in the archive: cannot replace it with a tombstone");
-        }
-    }
-
-    async fn try_apply(&self, log: &dyn MessageLog, account: &BareJid) -> Result<(), StoreError> {
-        let with = self.with.bare();
+    /// Replaces the retracted message in the log of `account` with a tombstone.
+    pub(super) async fn apply(
+        self,
+        log: &dyn MessageLog,
+        account: &BareJid,
+    ) -> Result<(), StoreError> {
+        let (with, mut is_archived) = (self.with.bare(), false);
         for row in log
             .by_origin(account, &with, self.target, MAX_CANDIDATES)
             .await?
@@ -57,6 +59,33 @@ impl PendingRetraction {
             let id = row.id;
             if self.replace(row, log, account).await? {
                 self.retract_corrections(id, log, account).await?;
+                is_archived = true;
+            }
+        }
+        if !is_archived && self.message.from.as_ref() == Some(&self.with) {
+            self.retract_undelivered(log, account).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces an incoming message and its corrections if they are stored for delivery only.
+    async fn retract_undelivered(
+        &self,
+        log: &dyn MessageLog,
+        account: &BareJid,
+    ) -> Result<(), StoreError> {
+        let mut after = None;
+        for _ in 0..MAX_OWED_PAGES {
+            let scan = MessageLogScan::Owed { after };
+            let page = log.scan(account, scan, OWED_PAGE_ROWS, PAGE_BYTES).await?;
+            after = page.rows.last().map(|it| it.id);
+            for row in page.rows {
+                if row.with.bare_str() == self.with.bare_str() {
+                    self.replace(row, log, account).await?;
+                }
+            }
+            if page.is_last || after.is_none() {
+                break;
             }
         }
         Ok(())
@@ -86,7 +115,7 @@ impl PendingRetraction {
         Ok(())
     }
 
-    /// Replaces an archived message with a tombstone if the retraction applies to it. Returns whether it did.
+    /// Replaces a stored message with a tombstone if the retraction applies to it. Returns whether it did.
     async fn replace(
         &self,
         row: MessageRow,
@@ -102,7 +131,7 @@ impl PendingRetraction {
         log.replace(account, id, payload.into()).await
     }
 
-    /// Builds the tombstone for an archived message, if the retraction applies to it.
+    /// Builds the tombstone for a stored message, if the retraction applies to it.
     fn tombstone(&self, row: MessageRow) -> Option<Stanza> {
         let original = Stanza::parse_trusted(row.payload).ok()?;
         tombstone(&original, &self.message, self.received)

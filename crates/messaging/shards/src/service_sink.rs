@@ -113,8 +113,7 @@ impl AccountRouter {
         true
     }
 
-    /// Whether a stranger's stanza could leave a record that version 0.1.0 cannot read, and the operator has not allowed
-    /// that. After a rollback, one such subscription request would lock its recipient out.
+    /// Whether a stanza could leave a record with a remote emoji JID, and the operator has turned those off.
     fn would_store_extended_jid(&self, stanza: &Stanza) -> bool {
         let Some(from) = stanza
             .from

@@ -15,7 +15,7 @@ impl Checker {
         self.check_copies_read(living);
         let mut violations = Vec::new();
         let mut last = BTreeMap::new();
-        let (mut in_logs, mut only_archived) = (BTreeSet::new(), BTreeSet::new());
+        let mut in_logs = BTreeSet::new();
         for (account, row, info) in disk.rows() {
             let number = info.number;
             if info.is_owed {
@@ -23,9 +23,6 @@ impl Checker {
             }
             if !in_logs.insert((account.clone(), number)) {
                 violations.push(format!("message {number} is twice in the log of {account}"));
-            }
-            if info.is_only_archived {
-                only_archived.insert((account.clone(), number));
             }
             // A bounced message is exempt from the order check.
             let sent = self.messages.get(&number);
@@ -56,7 +53,7 @@ impl Checker {
             if !sent.is_counted || !sent.is_owed || sent.is_bounced {
                 continue;
             }
-            if !sent.has_arrived && !only_archived.contains(&(sent.to.clone(), *number)) {
+            if !sent.has_arrived {
                 violations.push(format!("message {number} was acknowledged and is lost"));
             }
             if !sent.is_uncopied && !is_copied {

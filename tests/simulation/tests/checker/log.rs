@@ -17,7 +17,6 @@ pub(crate) struct PendingLogMessage {
     account: BareJid,
     /// The number that the simulation gave the message; `None` if it is not a client's chat message.
     number: Option<u64>,
-    is_owed: bool,
     /// The sessions that the message is addressed to, each with whether it had already bound its resource. `None` for
     /// an offline message, which goes to the next available session.
     to: Option<Vec<(StreamId, bool)>>,
@@ -29,7 +28,6 @@ impl Checker {
         let rows = messages.iter().map(|row| PendingLogMessage {
             account: row.account.clone(),
             number: inspect::number_in(&row.message.payload),
-            is_owed: row.message.purpose.is_owed(),
             to: self.routed(&row.account, &row.message.purpose),
         });
         rows.collect()
@@ -88,20 +86,12 @@ impl Checker {
             return hazards;
         };
         self.log_event(|| format!("   the log has {appended:?} as {row}"));
-        let PendingLogMessage {
-            account,
-            is_owed,
-            to,
-            ..
-        } = appended;
+        let PendingLogMessage { account, to, .. } = appended;
         self.check_stable_id(&account, number, row);
         self.pushes.stored(&account, number);
         let known = to.as_deref().unwrap_or_default();
         let message = self.messages.get(&number);
         if message.is_some_and(|message| message.to == account) {
-            if message.is_some_and(|message| message.is_owed) && !is_owed {
-                hazards.push(Hazard::OfflineQueueFull);
-            }
             if to.is_none() && self.of(&account).next().is_some() {
                 hazards.push(Hazard::MessageForNegativePriority);
             }

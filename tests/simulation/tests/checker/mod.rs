@@ -1,7 +1,7 @@
 //! Checker of the server's guarantees. It runs on every output of the server, and at the end of a run.
 //!
 //! * P1: a message acknowledged with `<a h/>` has reached a client of its recipient, or is stored for later delivery
-//!   ("owed"), or is only archived because the offline queue was full, or has bounced. Its id never changes. Each
+//!   ("owed"), or has bounced. Its id never changes. Each
 //!   client gets it once, and never again after confirming it.
 //! * P3: messages from one session to one account, whether to its bare or a full JID, are logged and seen by each
 //!   session in sending order. Each session receives messages in log order.

@@ -26,6 +26,7 @@ use super::effect::{
     StoreOperationWithEffects,
 };
 use super::events::MessageArrival;
+use super::offline::OfflineMessage;
 use super::profile::add_delay_stamp;
 use super::push::is_call;
 use super::sender::StanzaSender;
@@ -289,27 +290,21 @@ impl Account {
             return deliver_unstored(self, stanza, step);
         }
         let is_left = to.is_empty() && treatment.stored_until_delivered;
-        let has_room = !is_left || self.has_room_for(&stanza, cx);
-        if !has_room {
-            step.next_effects()
-                .push(AccountEffect::Limited(ExceededLimit::Offline));
-            if !treatment.archived {
-                return step.next_effects().bounce(stanza, offline_storage_full()); // XEP-0160 §3, step 3
-            }
-            // Offline storage is full, so the message is only archived. Clients find it in the archive, after the
-            // earlier offline messages.
+        let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
+        if is_left && !self.admit_offline(&with, stanza.size(), treatment, cx) {
+            let out = step.next_effects();
+            out.push(AccountEffect::Limited(ExceededLimit::Offline));
+            return out.bounce(stanza, offline_storage_full()); // XEP-0160 §3, step 3
         }
-        let routed = (treatment.stored_until_delivered && has_room).then(|| self.resources(&to));
+        let routed = treatment
+            .stored_until_delivered
+            .then(|| self.resources(&to));
         let Some(purpose) = MessageStoragePurpose::of(treatment.archived, routed) else {
             return deliver_unstored(self, stanza, step);
         };
-        if is_left && has_room {
-            self.owed.add(stanza.size());
-            if treatment.push == PushUrgency::No {
-                self.unread.storing_quiet(true);
-            }
+        if is_left && treatment.push == PushUrgency::No {
+            self.unread.storing_quiet(true);
         }
-        let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
         step.append_row(PendingMessageAppend {
             with,
             ingress: ingress.unwrap_or_else(|| self.ingress.next_id()),
@@ -323,10 +318,22 @@ impl Account {
         });
     }
 
-    /// Whether the account's offline storage has room for this message.
-    fn has_room_for(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
-        let limit = cx.env.config.get().offline_limit();
-        self.owed.has_room(message.size(), limit)
+    /// Counts a message against the account's offline storage; `false` if there is no room for it.
+    fn admit_offline(
+        &mut self,
+        sender: &Jid,
+        size: usize,
+        treatment: MessageClassification,
+        cx: &AccountInputContext<'_>,
+    ) -> bool {
+        let message = OfflineMessage {
+            sender,
+            size,
+            is_from_contact: self.contacts.roster().is_subscriber(sender),
+            is_archived: treatment.archived,
+        };
+        self.owed
+            .admit(message, cx.env.config.get().offline_limit())
     }
 
     /// Whether a message that is not archived must still be stored before it is delivered to the
@@ -468,10 +475,7 @@ impl Account {
                 let (message, out) = (&own, step.next_effects());
                 let source = MessageToCarbonCopy { message, recovery };
                 self.send_received_carbons(source, treatment, &gets_it, cx, out);
-                // A message that awaits delivery may cause a push notification. So may one that was
-                // only archived, because the offline storage was full.
-                let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
-                if may_call
+                if purpose.is_owed()
                     && (outcome == RoutingOutcome::Offline || self.may_need_push(&stanza, cx))
                 {
                     self.note_message(&stanza, Some(row), cx);
@@ -486,7 +490,7 @@ impl Account {
     }
 }
 
-/// The error for a message that can be neither stored offline nor archived.
+/// The error for a message for which the offline storage has no room.
 fn offline_storage_full() -> StanzaError {
     let error = StanzaError::new(Condition::ServiceUnavailable);
     error.with_text("the recipient is offline and their offline storage is full")

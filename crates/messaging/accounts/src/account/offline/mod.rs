@@ -18,7 +18,7 @@ mod window;
 use std::collections::BTreeSet;
 
 use rookery_delivery::SessionId;
-use rookery_stanza::StoredMessageId;
+use rookery_stanza::{Jid, StoredMessageId};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageRow};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
@@ -35,6 +35,19 @@ pub use usage::UnackedMessageSummary;
 /// those messages from being delivered twice. A client can confirm its whole window while the store is away, so this is
 /// twice the default of `router.window_messages`.
 const MAX_UNPERSISTED_ROWS: usize = 10_000;
+
+/// An archived message is accepted beyond its sender's allowance until this many messages wait. Undelivered messages do
+/// not expire with the archive, so they need a bound of their own.
+const MAX_BACKLOG: u64 = 100_000;
+
+/// A message for an account that has no session to take it.
+#[derive(Clone, Copy)]
+pub(super) struct OfflineMessage<'a> {
+    pub(super) sender: &'a Jid,
+    pub(super) size: usize,
+    pub(super) is_from_contact: bool,
+    pub(super) is_archived: bool,
+}
 
 /// The state of the account's offline messages: stored, unconfirmed messages that no session has.
 #[derive(Debug, Default)]
@@ -118,7 +131,7 @@ impl OfflineMessages {
 
     /// Sets the use of the limits, as read from the message log.
     pub(super) fn set_usage(&mut self, summary: &UnackedMessageSummary) {
-        self.usage = summary.usage;
+        self.usage.clone_from(&summary.usage);
     }
 
     /// Whether the message log must be scanned for messages that no session has.
@@ -126,15 +139,27 @@ impl OfflineMessages {
         self.has_unclaimed
     }
 
-    /// Whether one more offline message of this size fits.
-    pub(super) fn has_room(&self, size: usize, limit: OfflineStorageLimits) -> bool {
-        self.usage.has_room(size, limit)
-    }
-
-    /// Counts a message that is about to be stored for no session.
-    pub(super) fn add(&mut self, size: usize) {
+    /// Counts a message that is about to be stored for no session; `false` if there is no room for it.
+    pub(super) fn admit(
+        &mut self,
+        message: OfflineMessage<'_>,
+        limit: OfflineStorageLimits,
+    ) -> bool {
+        let OfflineMessage { sender, size, .. } = message;
+        let has_shared_room = || {
+            // A long backlog is not counted in full when the account is loaded.
+            let max_rows = MAX_BACKLOG.max(limit.messages as u64).saturating_mul(2);
+            self.rows < max_rows && self.usage.has_shared_room(size, limit)
+        };
+        if self.usage.has_room(sender, size, limit)
+            && (message.is_from_contact || has_shared_room())
+        {
+            self.usage.add(sender, size);
+        } else if !message.is_archived || self.rows >= MAX_BACKLOG {
+            return false;
+        }
         self.count_offline();
-        self.usage.add(size);
+        true
     }
 
     /// Records a new entry of the message log. `is_incoming` means that this node delivers it now.
@@ -255,7 +280,7 @@ impl OfflineMessages {
     fn uncount_offline(&mut self, row: &MessageRow) {
         self.rows = self.rows.saturating_sub(1);
         if OfflineUsage::counts(&row.purpose) {
-            self.usage.subtract(1, row.payload.len() as u64);
+            self.usage.subtract(&row.with, row.payload.len());
         }
     }
 
@@ -322,7 +347,7 @@ impl OfflineDelivery<'_> {
             }
         }
         self.owed.rows = self.owed.rows.saturating_sub(rows.len() as u64);
-        self.owed.usage.subtract(rows.len(), bytes);
+        self.owed.usage.subtract_from_all(rows.len(), bytes);
     }
 
     /// Handles a client's confirmation that it received these stored messages, so that they are not delivered again.

@@ -86,7 +86,7 @@ impl OfflineDelivery<'_> {
         });
         self.owed.usage = OfflineUsage::default();
         for row in others.iter().filter(|it| OfflineUsage::counts(&it.purpose)) {
-            self.owed.usage.add(row.bytes);
+            self.owed.usage.add(&row.with, row.bytes);
         }
         archived
     }

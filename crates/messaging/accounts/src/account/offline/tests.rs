@@ -45,21 +45,46 @@ fn one_confirmation_counts_for_all_sessions() {
     assert!(sessions.have_row(row(1)) && !sessions.have_row(row(2)));
 }
 
+/// Offers a message of 10 bytes, with an allowance of two messages.
+fn admits(owed: &mut OfflineMessages, sender: &str, is_archived: bool) -> bool {
+    let message = OfflineMessage {
+        sender: &Jid::parse(&format!("{sender}@example.com/pc")).unwrap(),
+        size: 10,
+        is_from_contact: sender == "contact",
+        is_archived,
+    };
+    let limits = OfflineStorageLimits {
+        messages: 2,
+        bytes: 100,
+    };
+    owed.admit(message, limits)
+}
+
 #[test]
 fn a_deleted_message_frees_its_share_of_the_limits() {
-    let (mut owed, limits) = (
-        OfflineMessages::default(),
-        OfflineStorageLimits {
-            messages: 2,
-            bytes: 100,
-        },
+    let mut owed = OfflineMessages::default();
+    assert_eq!(
+        [(); 3].map(|()| admits(&mut owed, "bot", false)),
+        [true, true, false]
     );
-    owed.add(60);
-    assert!(owed.has_room(40, limits) && !owed.has_room(41, limits));
-    owed.add(10);
-    assert!(!owed.has_room(1, limits));
-    owed.with(&mut sessions(&[])).removed(&[row(1)], 60);
-    assert!(owed.has_room(90, limits));
+    owed.with(&mut sessions(&[])).removed(&[row(1)], 10);
+    assert_eq!(
+        [(); 2].map(|()| admits(&mut owed, "bot", false)),
+        [true, false]
+    );
+}
+
+#[test]
+fn a_flood_is_bounded_and_leaves_room_for_other_senders() {
+    for (is_archived, expected) in [(false, 2), (true, MAX_BACKLOG)] {
+        let mut owed = OfflineMessages::default();
+        while admits(&mut owed, "bot", is_archived) {}
+        assert_eq!(owed.rows(), expected);
+        assert!(admits(&mut owed, "stranger", false));
+        let more = (0..100).filter(|it| admits(&mut owed, &format!("bot{it}"), is_archived));
+        assert_eq!(more.count(), 17);
+        assert!(admits(&mut owed, "contact", false));
+    }
 }
 
 #[test]

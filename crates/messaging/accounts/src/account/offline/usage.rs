@@ -1,11 +1,11 @@
-//! Counts an account's stored messages against its offline storage limits (XEP-0160 §3).
+//! Counts an account's stored messages against the allowances of their senders (XEP-0160 §3).
 //!
 //! Only messages that arrived while no session accepted them count. What a slow client has not confirmed does not, or
 //! else that client would miss the messages that arrive while it reconnects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{BareJid, StoredMessageId};
+use rookery_stanza::{BareJid, Jid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{MessageLog, MessageLogPagingExt as _, MessageStoragePurpose};
 
@@ -17,12 +17,18 @@ use crate::config::OfflineStorageLimits;
 /// Maximum messages in one read of a summary.
 const READ_ROWS: usize = 2000;
 
-/// A summary ends after this many bytes of messages that do not count, so that a long backlog does not delay a login.
-const MAX_SKIPPED_BYTES: usize = 4 * 1024 * 1024;
+/// A summary ends after this many bytes of messages that no allowance bounds, so that a long backlog does not delay a login.
+const MAX_UNBOUNDED_BYTES: usize = 4 * 1024 * 1024;
 
-/// The approximate number and size of the messages that count against the limits.
+/// How many allowances the senders who are not contacts may use together.
+const SHARED_ALLOWANCES: u8 = 10;
+
+/// The approximate number and size of each sender's offline messages, by bare JID.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OfflineUsage(BTreeMap<Box<str>, SenderUsage>);
+
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct OfflineUsage {
+struct SenderUsage {
     messages: usize,
     bytes: u64,
 }
@@ -43,19 +49,57 @@ impl OfflineUsage {
         purpose.routed().is_some_and(<[String]>::is_empty)
     }
 
-    /// Whether one more message of this size fits.
-    pub(super) fn has_room(self, size: usize, limit: OfflineStorageLimits) -> bool {
+    /// Whether one more message of this size fits the sender's allowance.
+    pub(super) fn has_room(&self, sender: &Jid, size: usize, limit: OfflineStorageLimits) -> bool {
+        let used = self.0.get(sender.bare_str()).copied().unwrap_or_default();
+        used.has_room(size, limit)
+    }
+
+    /// Whether it fits what all senders may leave together. No sender counts with more than its own allowance.
+    pub(super) fn has_shared_room(&self, size: usize, limit: OfflineStorageLimits) -> bool {
+        let mut all = SenderUsage::default();
+        for used in self.0.values() {
+            all.messages += used.messages.min(limit.messages);
+            all.bytes += used.bytes.min(limit.bytes);
+        }
+        let shared = OfflineStorageLimits {
+            messages: limit.messages.saturating_mul(SHARED_ALLOWANCES.into()),
+            bytes: limit.bytes.saturating_mul(SHARED_ALLOWANCES.into()),
+        };
+        all.has_room(size, shared)
+    }
+
+    pub(super) fn add(&mut self, sender: &Jid, size: usize) {
+        let used = self.0.entry(sender.bare_str().into()).or_default();
+        used.messages += 1;
+        used.bytes += size as u64;
+    }
+
+    pub(super) fn subtract(&mut self, sender: &Jid, size: usize) {
+        let used = self.0.get_mut(sender.bare_str());
+        if used.is_some_and(|it| !it.subtract(1, size as u64)) {
+            self.0.remove(sender.bare_str());
+        }
+    }
+
+    /// Subtracts messages whose senders are unknown from every sender.
+    pub(super) fn subtract_from_all(&mut self, messages: usize, bytes: u64) {
+        self.0.retain(|_, it| it.subtract(messages, bytes));
+    }
+}
+
+// === impl SenderUsage ===
+
+impl SenderUsage {
+    fn has_room(self, size: usize, limit: OfflineStorageLimits) -> bool {
         self.messages < limit.messages && self.bytes.saturating_add(size as u64) <= limit.bytes
     }
 
-    pub(super) fn add(&mut self, size: usize) {
-        self.messages = self.messages.saturating_add(1);
-        self.bytes = self.bytes.saturating_add(size as u64);
-    }
-
-    pub(super) fn subtract(&mut self, messages: usize, bytes: u64) {
+    /// Returns whether any message is left.
+    fn subtract(&mut self, messages: usize, bytes: u64) -> bool {
         self.messages = self.messages.saturating_sub(messages);
         self.bytes = self.bytes.saturating_sub(bytes);
+        self.messages > 0
     }
 }
 
@@ -68,20 +112,22 @@ impl UnackedMessageSummary {
         account: &BareJid,
         owed: u64,
     ) -> Result<Self, StoreError> {
-        let (mut summary, mut skipped) = (Self::default(), 0);
+        let (mut summary, mut unbounded) = (Self::default(), 0);
         let mut left = usize::try_from(owed).unwrap_or(usize::MAX);
         let (are_few, mut after) = (left <= PAGE_ROWS, None);
-        while left > 0 && skipped < MAX_SKIPPED_BYTES {
+        while left > 0 && unbounded < MAX_UNBOUNDED_BYTES {
             let rows = log.read_owed(account, after, left.min(READ_ROWS)).await?;
             let Some(last) = rows.last() else {
                 break;
             };
             (after, left) = (Some(last.id), left.saturating_sub(rows.len()));
             for row in rows {
-                if OfflineUsage::counts(&row.purpose) {
-                    summary.usage.add(row.payload.len());
-                } else {
-                    skipped += row.payload.len();
+                let counts = OfflineUsage::counts(&row.purpose);
+                if counts {
+                    summary.usage.add(&row.with, row.payload.len());
+                }
+                if !counts || row.purpose.is_archived() {
+                    unbounded += row.payload.len();
                 }
                 if are_few && durable::read(row.payload).is_ok_and(|it| is_quiet(&it)) {
                     summary.quiet.insert(row.id);

@@ -336,7 +336,7 @@ fn a_message_beyond_the_offline_count_limit_is_bounced_by_step_3() {
 }
 
 #[test]
-fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
+fn archived_messages_beyond_the_offline_limits_are_delivered() {
     let config = RouterConfig {
         offline_messages: 2,
         offline_bytes: 500,
@@ -351,7 +351,7 @@ fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
     );
     (1..5).for_each(|body| send(&mut server, body));
     assert!(server.received(ROMEO).is_empty());
-    assert_eq!(server.owed("juliet@example.com").len(), 2);
+    assert_eq!(owed_count(&server), 5);
     let all = ArchivePageQuery {
         limit: 10,
         ..ArchivePageQuery::default()
@@ -364,9 +364,31 @@ fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
     assert_eq!(page.rows.len(), 5);
     server.connect(JULIET);
     server.send(JULIET, "<presence/>");
-    assert_eq!(numbers(&server.deliveries(JULIET)), [1, 2]);
+    assert_eq!(numbers(&server.deliveries(JULIET)), [1, 2, 3, 4]);
     send(&mut server, 5);
     assert_eq!(numbers(&server.deliveries(JULIET)), [5]);
+}
+
+#[test]
+fn each_sender_has_its_own_allowance_also_after_a_reload() {
+    let config = RouterConfig {
+        offline_messages: 1,
+        ..RouterConfig::default()
+    };
+    let mut server = TestServer::with(&["romeo", "juliet", "nurse"], config).without_archives();
+    let nurse = "nurse@example.com/house";
+    server.login(ROMEO);
+    server.login(nurse);
+    send(&mut server, 1);
+    server.crash("juliet@example.com");
+    send(&mut server, 2);
+    assert!(server.received(ROMEO)[0].contains("<service-unavailable "));
+    server.send(
+        nurse,
+        "<message to='juliet@example.com' type='chat'><body>3</body></message>",
+    );
+    server.login_and_keep(JULIET);
+    assert_eq!(numbers(&server.deliveries(JULIET)), [1, 3]);
 }
 
 #[test]

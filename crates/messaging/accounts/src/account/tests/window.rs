@@ -156,7 +156,7 @@ fn a_slow_clients_messages_do_not_count_against_the_offline_limits() {
         ..RouterConfig::default()
     };
     let by_size = RouterConfig {
-        offline_bytes: 440,
+        offline_bytes: 500,
         ..RouterConfig::default()
     };
     let absences: [fn(&mut TestServer); 2] = [
@@ -169,6 +169,16 @@ fn a_slow_clients_messages_do_not_count_against_the_offline_limits() {
             let mut server = server_with(config.clone());
             (0..backlog).for_each(|number| send(&mut server, number));
             leave(&mut server);
+            // An archived message would be accepted beyond the limits.
+            let send = |server: &mut TestServer, body| {
+                let hint = "<no-permanent-store xmlns='urn:xmpp:hints'/>";
+                server.send(
+                    ROMEO,
+                    &format!(
+                        "<message to='juliet@example.com'><body>{body}</body>{hint}</message>"
+                    ),
+                );
+            };
             send(&mut server, backlog);
             server.crash("juliet@example.com");
             (1..6).for_each(|number| send(&mut server, backlog + number));

@@ -128,18 +128,16 @@ fn offline_messages_stored_before_loading_count_towards_the_byte_limit() {
         let shards = TestShards::new(config).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let away = shards.account(1, 1);
-        let message = owed_draft(
+        let mut message = owed_draft(
             &away,
             &chat(away.as_str(), 0).replace('0', &"0".repeat(1990)),
         );
+        message.with = romeo.key.jid.clone();
         shards.log.append_drafts(vec![message]).await.unwrap();
-        shards.submit(&romeo, &[&chat(away.as_str(), 1)]);
+        let hint = "</body><no-permanent-store xmlns='urn:xmpp:hints'/>";
+        shards.submit(&romeo, &[&chat(away.as_str(), 1).replace("</body>", hint)]);
         shards.wait_settled().await;
-        assert_eq!(
-            shards.owed(&away).await,
-            1,
-            "the other is only in the archive"
-        );
+        assert_eq!(shards.owed(&away).await, 1, "the other has bounced");
     });
 }
 

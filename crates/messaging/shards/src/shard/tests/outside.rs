@@ -109,8 +109,9 @@ fn stanzas_to_a_component_reach_it_in_order_with_their_credit_by_rfc6120_s10_5()
 }
 
 #[test]
-fn a_remote_emoji_jid_sends_only_unstored_stanzas_unless_it_is_allowed() {
-    for (remote_emoji_jids, expected) in [(false, "type='groupchat'"), (true, "type='chat'")] {
+fn a_remote_emoji_jid_sends_only_unstored_stanzas_if_it_is_turned_off() {
+    let default = RouterConfig::default().remote_emoji_jids;
+    for (remote_emoji_jids, expected) in [(false, "type='groupchat'"), (default, "type='chat'")] {
         run(async move {
             let shards = TestShards::new(RouterConfig {
                 remote_emoji_jids,

@@ -59,3 +59,31 @@ fn a_retracted_message_is_replaced_by_a_tombstone_in_both_archives_by_xep0424_s4
         }
     });
 }
+
+#[test]
+fn an_offline_message_that_is_not_archived_is_retracted_too() {
+    run(async {
+        let shards = TestShards::new(RouterConfig::default()).await;
+        let away = shards.account(1, 0);
+        let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
+        let message = |id: &str, content: &str| {
+            let hint = "<no-permanent-store xmlns='urn:xmpp:hints'/>";
+            format!("<message to='{away}' type='chat' id='{id}'>{content}{hint}</message>")
+        };
+        let stanzas = [
+            message("wrong", "<body>1</body>"),
+            message("right", "<body>2</body>"),
+            message(
+                "sorry",
+                "<retract xmlns='urn:xmpp:message-retract:1' id='wrong'/>",
+            ),
+        ];
+        shards.submit(&romeo, &stanzas.each_ref().map(String::as_str));
+        shards.wait_settled().await;
+        let rows = shards.log.read_owed(&away, None, 10).await.unwrap();
+        let has_body = rows
+            .iter()
+            .map(|it| String::from_utf8_lossy(&it.payload).contains("<body>"));
+        assert_eq!(has_body.collect::<Vec<_>>(), [false, true, false]);
+    });
+}
