@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{Condition, StanzaError};
 
 use crate::config::PubsubLimits;
-use crate::setting::{NodeConfigOption, NodeOptionType, SETTINGS};
+use crate::setting::{NodeConfigOption, NodeOptionType, SETTINGS, UNLISTED};
 
 /// The `FORM_TYPE` of node configuration forms.
 const NODE_CONFIG: &str = "http://jabber.org/protocol/pubsub#node_config";
@@ -270,7 +270,9 @@ impl PubsubNodeConfig {
     /// The owner's configuration form.
     pub(crate) fn form(&self, form_type: FormType) -> DataForm {
         let mut form = DataForm::of_kind(form_type, NODE_CONFIG);
-        form.fields.extend(self.fields(|_| true));
+        form.fields.extend(
+            self.fields(|name| name != UNLISTED || self.profile == PubsubServiceKind::Shared),
+        );
         form
     }
 }

@@ -6,6 +6,9 @@ use rookery_stanza::payload::data_form::{FormField, FormFieldType};
 use crate::config::PubsubLimits;
 use crate::configuration::PubsubServiceKind;
 
+/// The option that hides a node of a standalone service from strangers' service discovery. XEP-0060 has none.
+pub(crate) const UNLISTED: &str = "x-unlisted";
+
 /// One node configuration option.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NodeConfigOption {
@@ -184,6 +187,12 @@ pub(crate) static SETTINGS: &[NodeConfigOption] = &[
     setting(
         "notify_sub",
         "Notify owners of subscription changes",
+        NodeOptionType::Flag,
+        ["0"; 2],
+    ),
+    setting(
+        UNLISTED,
+        "List the node only to its users and to those who may create nodes",
         NodeOptionType::Flag,
         ["0"; 2],
     ),

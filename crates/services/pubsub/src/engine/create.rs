@@ -7,9 +7,10 @@ use rookery_xml::Element;
 use super::{PubsubAction, PubsubRequestProcessor};
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
-use crate::configuration::refuse_unsupported_options;
+use crate::configuration::{PubsubServiceKind, refuse_unsupported_options};
 use crate::error::specific;
 use crate::node::PubsubNode;
+use crate::setting::UNLISTED;
 
 // === impl PubsubRequestProcessor ===
 
@@ -28,7 +29,7 @@ impl PubsubRequestProcessor<'_> {
         if self.nodes.get(&name).is_some() {
             return Err(Condition::Conflict.into());
         }
-        let mut node = self.new_node(requester)?;
+        let mut node = self.new_node(requester, form)?;
         if let Some(form) = form {
             self.configure_node(&mut node, form)?;
         }
@@ -41,19 +42,22 @@ impl PubsubRequestProcessor<'_> {
         Ok(PubsubAction::Change(Box::new(change)))
     }
 
-    /// Creates a node with the default configuration, unless the node limit is reached.
+    /// Creates a node with the default configuration, unless the node limit is reached. A shared node is unlisted, unless
+    /// the creator's `form` chooses who may read it.
     pub(super) fn new_node(
         &self,
         requester: &PubsubRequester<'_>,
+        form: Option<&DataForm>,
     ) -> Result<PubsubNode, StanzaError> {
         if self.nodes.len() >= self.limits.nodes {
             return Err(specific(Condition::Conflict, "max-nodes-exceeded"));
         }
-        Ok(PubsubNode::new(
-            self.profile,
-            requester.jid.bare(),
-            self.now,
-        ))
+        let mut node = PubsubNode::new(self.profile, requester.jid.bare(), self.now);
+        let is_chosen = form.is_some_and(|it| it.field("pubsub#access_model").is_some());
+        if self.profile == PubsubServiceKind::Shared && !is_chosen {
+            node.configuration.set_stored(UNLISTED, vec!["1".into()]);
+        }
+        Ok(node)
     }
 
     /// Applies a configuration form to a node.

@@ -8,6 +8,7 @@ use super::PubsubRequestProcessor;
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
+use crate::setting::UNLISTED;
 
 /// The settings shown as public metadata.
 const PUBLIC_SETTINGS: [&str; 8] = [
@@ -24,12 +25,17 @@ const PUBLIC_SETTINGS: [&str; 8] = [
 // === impl PubsubRequestProcessor ===
 
 impl PubsubRequestProcessor<'_> {
-    /// The disco items for the nodes that the requester may read (§5.2; XEP-0163 §6.2).
+    /// The disco items for the nodes that the requester may find and read (§5.2; XEP-0163 §6.2).
     pub fn node_items(&self, requester: &PubsubRequester<'_>) -> Vec<Element> {
         let nodes = self.nodes.iter();
         let seen = nodes.filter(|(_, node)| {
-            node.check_read_access(requester, self.contacts, true)
-                .is_ok()
+            let is_listed = !node.configuration.is_enabled(UNLISTED)
+                || requester.may_create
+                || node.references_account(&requester.jid.bare());
+            is_listed
+                && node
+                    .check_read_access(requester, self.contacts, true)
+                    .is_ok()
         });
         let items = seen.map(|(name, node)| {
             let item = Element::new("item", ns::DISCO_ITEMS)

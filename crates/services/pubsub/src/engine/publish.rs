@@ -69,7 +69,7 @@ impl PubsubRequestProcessor<'_> {
         if !requester.may_create {
             return Err(crate::error::not_found());
         }
-        let mut node = self.new_node(requester)?;
+        let mut node = self.new_node(requester, options)?;
         if let Some(options) = options {
             let set = node.configuration.set(options, self.limits);
             // XEP-0060 §7.1.5: fail if the publish options contain an unknown or invalid field.
@@ -197,7 +197,7 @@ impl PubsubRequestProcessor<'_> {
         let (node, is_new) = if let Some(node) = self.nodes.get(name) {
             (PubsubNode::clone(node), false)
         } else {
-            let mut node = self.new_node(&requester)?;
+            let mut node = self.new_node(&requester, None)?;
             for (setting, value) in settings {
                 node.configuration
                     .set_stored(setting, vec![(*value).into()]);
