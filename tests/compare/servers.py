@@ -16,7 +16,7 @@ SERVICE = f"conference.{HOST}"
 ROOKERY = """
 auth.iterations = 4096
 listener.c2s.starttls = "off"
-muc.default_options = ["members_by_default=1"]
+muc.default_options = ["members_by_default=1", "publicroom=1"]
 admin.ejabberd_api = { enabled = true, default_version = 0 }
 [[host]]
 name = "localhost"

@@ -77,6 +77,7 @@ pub(crate) fn execute(
                 owner,
                 name,
                 options,
+                public_by_default: false,
             },
             format,
         ),

@@ -235,6 +235,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
         owner: Option<&str>,
         name: Option<String>,
         form: Option<DataForm>,
+        public_by_default: bool,
     ) -> Result<(), AdminError> {
         let room = address("jid", room)?;
         let owner = owner.map(|it| address("owner", it)).transpose()?;
@@ -245,7 +246,13 @@ impl rookery_admin::RoomControl for RoomAdmin {
             ));
         }
         self.0
-            .create(&room, owner.as_ref(), name, form.as_ref())
+            .create(
+                &room,
+                owner.as_ref(),
+                name,
+                form.as_ref(),
+                public_by_default,
+            )
             .await
             .map_err(to_options_error)
     }
@@ -274,6 +281,10 @@ impl rookery_admin::RoomControl for RoomAdmin {
     async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError> {
         let (room, user) = (address("jid", room)?, address("user", user)?);
         self.0.erase(&room, &user).await.map_err(to_room_error)
+    }
+
+    async fn clear(&self, room: &BareJid) -> Result<(), AdminError> {
+        self.0.clear(room).await.map_err(to_room_error)
     }
 
     async fn lock_down(

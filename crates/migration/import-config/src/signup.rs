@@ -35,9 +35,8 @@ pub(crate) fn translate(
     if let Some(seconds) = timeout.filter(|it| *it > 0) {
         out.set("features.registration.accounts_per_address", Some(1));
         out.set("features.registration.window_seconds", Some(seconds));
-        host.get("registration_timeout").note(
-            "each node counts alone, and users' invitations are free, unless abuse.signup.shared_limit is on",
-        );
+        host.get("registration_timeout")
+            .note("users' invitations are free, unless abuse.signup.shared_limit is on");
     }
 }
 

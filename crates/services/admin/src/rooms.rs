@@ -45,13 +45,15 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
     /// Returns the configuration form that a new room starts with.
     fn default_configuration(&self, room: &str) -> Result<DataForm, AdminError>;
 
-    /// Creates a persistent room, and submits `form` before anybody can join.
+    /// Creates a persistent room, and submits `form` before anybody can join. `public_by_default` lists it, unless `form`
+    /// or `muc.default_options` decides that.
     async fn create(
         &self,
         room: &str,
         owner: Option<&str>,
         name: Option<String>,
         form: Option<DataForm>,
+        public_by_default: bool,
     ) -> Result<(), AdminError>;
 
     /// Lists the accounts that follow a room.
@@ -77,6 +79,9 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
 
     /// Erases all messages of an account, or of a domain's users, in a room, and returns their number.
     async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError>;
+
+    /// Deletes all messages of a room, and their copies in local accounts.
+    async fn clear(&self, room: &BareJid) -> Result<(), AdminError>;
 
     /// Makes a room members-only and removes its guests. Erases what they wrote in the last period of the length `erase`.
     async fn lock_down(

@@ -38,7 +38,7 @@ pub struct MucConfig {
     pub unarchived_days: u16,
     /// Whether a deleted account's messages stay in the archives of rooms, with its JID. By default they are erased.
     pub keep_messages_of_deleted_accounts: bool,
-    /// The options with which a new room starts, each as `OPTION=VALUE`, such as `["persistentroom=1", "publicroom=0"]`.
+    /// The options with which a new room starts, each as `OPTION=VALUE`, such as `["persistentroom=1", "publicroom=1"]`.
     /// `rookery room options ROOM` lists them. A room's owner can change them.
     pub default_options: Vec<String>,
 }

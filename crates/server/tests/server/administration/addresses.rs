@@ -24,7 +24,7 @@ const KINDS: [(&str, &str); 7] = [
     ("session", "set_presence"),
     (
         "room",
-        "show_room create_room destroy_room set_affiliation erase_messages kick_occupant post_to_room list_room_options \
+        "show_room create_room clear_room destroy_room set_affiliation erase_messages kick_occupant post_to_room list_room_options \
          configure_room lock_down_room export_room list_room_followers add_room_subscribers remove_room_subscriber",
     ),
     ("host rooms", "list_rooms"),

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::fixture::{column, expect, options, run};
 
-const ROOM: &str = "lobby@conference.localhost";
+pub(super) const ROOM: &str = "lobby@conference.localhost";
 const MUC: &str = "http://jabber.org/protocol/muc";
 
 fn with_abuse(settings: &str, guests: usize) -> ServerOptions {
@@ -18,7 +18,7 @@ fn with_abuse(settings: &str, guests: usize) -> ServerOptions {
 }
 
 /// Reads up to the room's answer to a ping, and returns everything before it.
-async fn drain(client: &mut Client) -> String {
+pub(super) async fn drain(client: &mut Client) -> String {
     let ping = format!("<iq type='get' id='drain' to='{ROOM}'><ping xmlns='urn:xmpp:ping'/></iq>");
     client.send(ping).await.unwrap();
     let mut all = String::new();
@@ -29,7 +29,7 @@ async fn drain(client: &mut Client) -> String {
 }
 
 /// Logs in and joins. Returns the client, and the room's answer.
-async fn join(server: &Server, user: &str) -> (Client, String) {
+pub(super) async fn join(server: &Server, user: &str) -> (Client, String) {
     let mut client = server.log_in(user, "pc").await.unwrap();
     let join = format!("<presence to='{ROOM}/{user}'><x xmlns='{MUC}'/></presence>");
     client.send(join).await.unwrap();
@@ -38,7 +38,7 @@ async fn join(server: &Server, user: &str) -> (Client, String) {
 }
 
 /// Sends a message, and returns its stanza id.
-async fn say(client: &mut Client, text: &str, extra: &str) -> String {
+pub(super) async fn say(client: &mut Client, text: &str, extra: &str) -> String {
     let xml = format!(
         "<message type='groupchat' id='{text}' to='{ROOM}'><body>{text}</body>{extra}</message>"
     );
@@ -50,7 +50,7 @@ async fn say(client: &mut Client, text: &str, extra: &str) -> String {
 }
 
 /// The history and the archive, as the owner gets them with a new session.
-async fn kept(server: &Server) -> [String; 2] {
+pub(super) async fn kept(server: &Server) -> [String; 2] {
     let (mut alice, history) = join(server, "alice").await;
     let query = format!("<iq type='set' id='q' to='{ROOM}'><query xmlns='urn:xmpp:mam:2'/></iq>");
     alice.send(query).await.unwrap();

@@ -56,7 +56,7 @@ async fn a_user_keeps_the_messages_of_ended_subscriptions_until_a_ban() {
     assert!(bob.archive("", &[], "").await.results.is_empty());
 }
 
-async fn assert_shows_nothing(test: &Fixture, bob: &mut Device, id: &str) {
+async fn assert_archive_is_hidden(test: &Fixture, bob: &mut Device, id: &str) {
     for (archive, paging) in [
         ("", ""),
         (ROOM, ""),
@@ -70,7 +70,7 @@ async fn assert_shows_nothing(test: &Fixture, bob: &mut Device, id: &str) {
     ] {
         let exported = run(&test.server, &export).to_string();
         assert!(
-            !exported.contains("secret<") && !exported.contains("on record"),
+            !exported.contains("secret<") && exported.contains("on record"),
             "{exported}"
         );
     }
@@ -112,7 +112,7 @@ async fn deliver_without_an_archive(options: ServerOptions) {
     let mut bob = test.log_in("bob").await;
     bob.expect(&["on record", "secret", "posted-secret", "mention"])
         .await;
-    assert_shows_nothing(&test, &mut bob, id).await;
+    assert_archive_is_hidden(&test, &mut bob, id).await;
     test.owner
         .configure(ROOM, "muc#roomconfig_enablearchiving", "1")
         .await;

@@ -218,11 +218,6 @@ pub(super) async fn archive_page(
     owner: &BareJid,
     cursor: &str,
 ) -> AdminResult<(Vec<MessageRow>, Option<String>)> {
-    if let Some(rooms) = &cx.user_rooms
-        && !rooms.has_archive(owner).await?
-    {
-        return Ok((Vec::new(), None));
-    }
     let query = ArchivePageQuery {
         after: message_cursor(cursor)?,
         limit: PAGE_MESSAGES,

@@ -135,6 +135,9 @@ pub struct CreateRoom {
     /// Options as for `configure_room`. They apply before anybody can join.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
+    /// List the room, as ejabberd does, unless `options` or `muc.default_options` sets `publicroom`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public_by_default: bool,
 }
 
 impl Operation for CreateRoom {
@@ -148,7 +151,13 @@ impl Operation for CreateRoom {
         let changes =
             OptionChanges::parse(&self.options, &rooms.default_configuration(&self.jid)?, "")?;
         rooms
-            .create(&self.jid, self.owner.as_deref(), self.name, changes.form)
+            .create(
+                &self.jid,
+                self.owner.as_deref(),
+                self.name,
+                changes.form,
+                self.public_by_default,
+            )
             .await?;
         if let (Some(subject), Ok(room)) = (changes.subject, BareJid::parse(&self.jid)) {
             rooms.post(&room, subject).await?;
@@ -233,6 +242,27 @@ impl Operation for EraseMessages {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ErasedMessages> {
         let messages = cx.rooms()?.erase(&self.jid, &self.user).await?;
         Ok(ErasedMessages { messages })
+    }
+}
+
+/// Delete all messages of a room, also if its archive is off. Clients are not notified.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClearRoom {
+    /// The room's JID.
+    jid: BareAddress,
+}
+
+impl Operation for ClearRoom {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("clear_room", "done", ADMINS)
+        .host_field("jid")
+        .command("room", "clear")
+        .message("the messages of {jid} are deleted");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.rooms()?.clear(&self.jid.0).await?;
+        Ok(Done {})
     }
 }
 

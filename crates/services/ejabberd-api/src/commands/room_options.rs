@@ -165,6 +165,10 @@ pub(super) fn translate(name: &str, value: &str) -> CommandResult<Vec<String>> {
         }
     };
     let (field, values) = match (mapping, value) {
+        // The room would be open to those whom the backend means to keep out.
+        (Fixed(_), "true") if name == "captcha_protected" => {
+            return Err(invalid(name, "rooms have no CAPTCHA"));
+        }
         (Fixed(fixed), _) => {
             if value != fixed {
                 tracing::warn!(
@@ -190,6 +194,16 @@ pub(super) fn translate(name: &str, value: &str) -> CommandResult<Vec<String>> {
         ),
     };
     Ok(values.iter().map(|it| format!("{field}={it}")).collect())
+}
+
+/// Refuses another value for an option that is fixed here.
+pub(super) fn check_has_effect(name: &str, value: &str) -> CommandResult<()> {
+    match OPTIONS.iter().find(|it| it.0 == name) {
+        Some((_, Fixed(fixed))) if *fixed != value => {
+            Err(invalid(name, "cannot be changed on this server"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Translates the rows of `list_room_options`.

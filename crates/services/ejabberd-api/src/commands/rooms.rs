@@ -11,7 +11,7 @@ pub(super) async fn create_room(call: &Call) -> CommandResult<Reply> {
     super::accounts::check_host(call).await?;
     call.perform(
         "create_room",
-        json!({ "jid": jid, "options": room.options }),
+        json!({ "jid": jid, "options": room.options, "public_by_default": true }),
     )
     .await
     .reword(ErrorCode::RoomExists, "Room already exists")
@@ -83,6 +83,10 @@ pub(super) async fn change_room_option(call: &Call) -> CommandResult<Reply> {
     )?;
     if options.is_empty() {
         call.require("configure_room").await?;
+        room_options::check_has_effect(
+            call.arguments.text("option")?,
+            call.arguments.text("value")?,
+        )?;
         show(call, NO_ROOM).await?;
     } else {
         let request = json!({ "jid": call.arguments.room()?, "options": options });

@@ -66,6 +66,7 @@ impl LoadedRoom {
             RoomEffect::NotifyAbsent(mut stanza, to) => {
                 add_id(&mut stanza);
                 self.publishing.notified.clone_from(&to);
+                self.publishing.notified_of = row;
                 out.push(RoomActionAfterWrite::Many(
                     self.room.mention_notification(&stanza, now),
                     to,
@@ -86,6 +87,10 @@ impl LoadedRoom {
             RoomEffect::EraseDeleted(author) => {
                 self.room.remove_history_of(&author);
                 out.push(RoomActionAfterWrite::EraseDeleted(author));
+            }
+            RoomEffect::Clear(until) => {
+                self.room.clear_history(until);
+                out.push(RoomActionAfterWrite::Clear(until));
             }
             RoomEffect::CheckSession(client) => {
                 out.push(RoomActionAfterWrite::CheckSession(client));

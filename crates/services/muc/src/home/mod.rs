@@ -17,8 +17,8 @@ use rookery_storage::AccountRecordWrite;
 
 use crate::progress::{RoomDeliveryProgress, RoomInFlight};
 use crate::room::{
-    DeletedAuthor, HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest,
-    Room, RoomArchiveEntry, RoomEffect, RoomInputOutcome,
+    CopyHolders, DeletedAuthor, HistoryMessage, MessageErasureRequest, MessageRetraction,
+    ModerationRequest, Room, RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
 pub(crate) use publishing::FollowerOutput;
 
@@ -101,6 +101,8 @@ pub(crate) struct RoomStoreWrite {
     pub(crate) records: Vec<AccountRecordWrite>,
     pub(crate) messages: Vec<PendingArchiveMessage>,
     pub(crate) retractions: Vec<MessageRetraction>,
+    /// The accounts from which the retractions, or a requested destruction, take their copies.
+    pub(crate) holders: CopyHolders,
     /// Whether this write deletes the room from the store.
     pub(crate) destroys: bool,
 }
@@ -125,6 +127,7 @@ pub(crate) enum RoomActionAfterWrite {
     Moderate(MessageRetraction, Box<ModerationRequest>),
     Erase(Box<MessageErasureRequest>),
     EraseDeleted(DeletedAuthor),
+    Clear(StoredMessageId),
     CheckSession(Jid),
     Followers(FollowerOutput),
 }
@@ -249,6 +252,7 @@ impl LoadedRoom {
         let mut forgotten = home
             .room
             .remove_deleted_accounts(newest.map_or(0, StoredMessageId::time));
+        home.room.cancel_scheduled_erasure(&mut forgotten);
         home.room.apply_current_rules(&mut forgotten);
         home.room.remove_former_followers(&mut forgotten);
         if forgotten.destroys {
@@ -371,12 +375,11 @@ impl LoadedRoom {
         });
         let mut step = RoomWritesAndActions {
             write: RoomStoreWrite {
-                creates: false,
-                begins_progress: false,
                 records: decided.records,
                 messages: message.into_iter().collect(),
                 retractions: decided.retraction.into_iter().collect(),
                 destroys: decided.destroys,
+                ..RoomStoreWrite::default()
             },
             ends_batch: decided.destroys || decided.ends_subscription || decided.is_correction,
             refuses_spam: decided.refuses_spam,
@@ -414,6 +417,12 @@ impl LoadedRoom {
             all.messages.append(&mut write.messages);
             all.retractions.append(&mut write.retractions);
             all.destroys |= write.destroys;
+        }
+        // A temporary room that ends by itself takes nothing back.
+        if !all.retractions.is_empty()
+            || self.room.checkpoint.destroyed.is_some() && self.room.has_log
+        {
+            all.holders = self.copy_holders();
         }
         all
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_delivery::{InFlightCounter, RoutedPayload, RoutedStanzas, WeakInFlightCounter};
 use rookery_stanza::payload::mucsub::EventNode;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
@@ -9,9 +10,9 @@ use rookery_storage::AccountRecordWrite;
 
 use super::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::progress::RoomDeliveryProgress;
-use crate::room::SubscriberEvent;
 use crate::room::followers::PublishedMessage;
 use crate::room::record::RoomDeliveryProgressRecord;
+use crate::room::{CopyHolders, SubscriberEvent, is_mention_notification};
 
 /// A room's output for its followers.
 #[derive(Debug)]
@@ -38,6 +39,10 @@ pub(super) struct PublishingState {
     pub(super) has_new_positions: bool,
     /// The recipients of the mention notification for the next message.
     pub(super) notified: Vec<Jid>,
+    /// The message whose notification is about to be sent.
+    pub(super) notified_of: Option<StoredMessageId>,
+    /// See [`CopyHolders::in_flight`].
+    notifications: Vec<(StoredMessageId, WeakInFlightCounter)>,
 }
 
 impl LoadedRoom {
@@ -48,6 +53,35 @@ impl LoadedRoom {
         if self.room.followers() > 0 {
             self.keep_progress();
         }
+    }
+
+    /// Tracks the mention notification among a step's stanzas until the local accounts have stored it.
+    pub(crate) fn track_notification(
+        &mut self,
+        sent: &mut [RoutedStanzas],
+        is_remote: impl Fn(&Jid) -> bool,
+    ) {
+        let Some(row) = self.publishing.notified_of.take() else {
+            return;
+        };
+        let counter = InFlightCounter::default();
+        for routed in sent {
+            if let RoutedPayload::Many(stanza, to) = &routed.content
+                && is_mention_notification(stanza)
+                && !to.iter().any(&is_remote)
+            {
+                routed.permit = routed.permit.take().map(|it| it.counted_on(&counter));
+            }
+        }
+        let notifications = &mut self.publishing.notifications;
+        notifications.retain(|(_, it)| !it.is_drained());
+        notifications.push((row, counter.downgrade()));
+    }
+
+    pub(crate) fn copy_holders(&self) -> CopyHolders {
+        let mut holders = self.room.copy_holders();
+        holders.in_flight.clone_from(&self.publishing.notifications);
+        holders
     }
 
     /// The sort key of the newest message that the followers may get.

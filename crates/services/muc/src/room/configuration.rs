@@ -7,7 +7,6 @@ use rookery_storage::SearchTerm;
 use rookery_xml::Element;
 
 use super::access::Origin;
-use super::followers::expiring_term;
 use super::lists::ActorAndReason;
 use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
@@ -106,11 +105,6 @@ impl Room {
         let changes = self.access.affiliation_changes(&people)?;
         let before = std::mem::replace(&mut self.access.settings, settings);
         let was_locked = std::mem::take(&mut self.access.is_locked);
-        if self.access.settings.visibility.has_archive {
-            self.archive_off_since = 0;
-        } else if before.visibility.has_archive && self.has_log {
-            self.archive_off_since = self.time;
-        }
         self.write_settings(step);
         if !before.access.is_members_only {
             self.access.admit_subscribers(step);
@@ -278,14 +272,15 @@ impl Room {
             text: self.access.settings.about.name.to_lowercase(),
         });
         let mut record = RoomConfigRecord::of(&self.access.settings, self.access.is_locked);
-        (record.created, record.archive_off_since) = (self.created, self.archive_off_since);
-        let expiring = (self.archive_off_since > 0).then(expiring_term);
+        record.created = self.created;
         record.occupant_id_salt.clone_from(&self.occupant_id_salt);
-        step.put_with(
-            RoomConfigRecord::KIND,
-            "",
-            &record,
-            term.into_iter().chain(expiring).collect(),
-        );
+        step.put_with(RoomConfigRecord::KIND, "", &record, Vec::from_iter(term));
+    }
+
+    /// Stores the configuration without the erasure that release 0.3.0 has scheduled, and would carry out after a rollback.
+    pub(crate) fn cancel_scheduled_erasure(&mut self, step: &mut RoomInputOutcome) {
+        if std::mem::take(&mut self.has_scheduled_erasure) {
+            self.write_settings(step);
+        }
     }
 }

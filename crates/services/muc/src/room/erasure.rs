@@ -1,8 +1,9 @@
 //! The command that erases a user's messages from the archive. Users may erase their own, admins also those of others.
-//! Operators can also erase a list of messages.
+//! Operators can also erase a list of messages, or clear the archive.
 
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
+use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_xml::Element;
 
@@ -115,14 +116,21 @@ impl Room {
             })));
     }
 
+    /// Removes the messages up to this one from the discussion history.
+    pub(crate) fn clear_history(&mut self, until: StoredMessageId) {
+        self.history
+            .remove_matching(|it| StanzaId::row_of_room(it) <= Some(until));
+    }
+
     /// Notifies the occupants and answers the request, after these messages were erased.
     pub(crate) fn finish_erasure(
         &mut self,
         ids: &[Box<str>],
         erasure: MessageErasureRequest,
     ) -> Vec<RoomInputOutcome> {
+        let mut last = RoomInputOutcome::default();
         for id in ids {
-            self.remove_from_history(id, None);
+            self.forget_message(id, None, &mut last);
         }
         let told = ids.iter().skip(ids.len().saturating_sub(erasure.announced));
         let told = told.map(|id| {
@@ -137,7 +145,6 @@ impl Room {
         });
         let mut steps: Vec<RoomInputOutcome> = told.collect();
         let note = AdHocCommandPayload::note(format!("{} messages are erased", ids.len()));
-        let mut last = RoomInputOutcome::default();
         last.send(
             erasure
                 .request
@@ -167,4 +174,9 @@ pub(crate) fn request(ids: &[StoredMessageId], announce: bool) -> Element {
         Element::new("message", ns::ERASE).with_attribute("id", id.to_string())
     };
     ids.iter().map(item).fold(list, Element::with_child)
+}
+
+/// Builds an operator's request to delete all messages up to this one.
+pub(crate) fn clear_request(until: StoredMessageId) -> Element {
+    Element::new("clear", ns::ERASE).with_attribute("until", until.to_string())
 }

@@ -60,6 +60,11 @@ impl Room {
                 self.erase_listed(&payload, incoming, step);
                 return Ok(());
             }
+            ("clear", ns::ERASE) if is_set && self.access.is_operator(from) => {
+                let until = payload.attribute("until").and_then(|it| it.parse().ok());
+                step.effects.push(RoomEffect::Clear(until.ok_or_else(bad)?));
+                None
+            }
             ("vCard", ns::VCARD) if is_set => return self.set_card(&payload, stanza, from, step),
             ("vCard", ns::VCARD) => Some(self.card()),
             (_, mucsub::NAMESPACE) => {

@@ -71,9 +71,9 @@ impl Room {
             self.write_subject(&message, now, step);
         }
         step.is_correction = message.has("replace", crate::ns::CORRECTION);
-        step.retraction = own_retraction(&message, &sender, now);
-        if let Some(retraction) = &step.retraction {
-            self.remove_from_history(&retraction.id, retraction.sender.as_deref());
+        if let Some(retraction) = own_retraction(&message, &sender, now) {
+            self.forget_message(&retraction.id, retraction.sender.as_deref(), step);
+            step.retraction = Some(retraction);
         }
         let keeping = Keeping::of(&message);
         if keeping >= Keeping::Archive {

@@ -63,6 +63,7 @@ mod tests;
 mod vcard;
 mod voice;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -84,6 +85,7 @@ pub(crate) use history::HistoryMessage;
 use history::{DiscussionHistory, HistoryLimits};
 pub use import::RoomImport;
 pub(crate) use keeping::Keeping;
+pub(crate) use mentions::{CopyHolders, copied_message, is_mention_notification};
 pub(crate) use moderation::{is_sent_by, tombstone};
 use occupants::{Occupant, Occupants};
 pub use removal::DeletedAuthor;
@@ -133,8 +135,10 @@ pub struct Room {
     pub(crate) has_saved_occupant: bool,
     /// Whether a message was ever appended to the room's log.
     pub(crate) has_log: bool,
-    /// When the archive was turned off, in unix milliseconds; 0 if it is on, or had no messages then.
-    archive_off_since: u64,
+    /// Whether the stored configuration has [`record::RoomConfigRecord::archive_off_since`].
+    has_scheduled_erasure: bool,
+    /// The local accounts that were sent a mention notification.
+    notified: BTreeMap<BareJid, record::NotifiedRecord>,
     /// The vCard and the hash of its avatar (XEP-0486).
     vcard: Option<vcard::RoomVCard>,
     hats: hats::RoomHats,
@@ -184,7 +188,8 @@ impl Room {
             replaced_sessions: Vec::new(),
             has_saved_occupant: false,
             has_log: false,
-            archive_off_since: 0,
+            has_scheduled_erasure: false,
+            notified: BTreeMap::new(),
             vcard: None,
             hats: hats::RoomHats::default(),
             created: 0,
@@ -205,6 +210,15 @@ impl Room {
             .with_options(&config.default_options)
             .unwrap_or_default();
         room
+    }
+
+    /// Lists a new room in service discovery, unless `muc.default_options` hides it.
+    pub(crate) fn list_by_default(&mut self) {
+        let mut listed = self.access.settings.clone();
+        listed.access.is_public = true;
+        if let Ok(it) = listed.with_options(&self.shared_config.config.get().default_options) {
+            self.access.settings = it;
+        }
     }
 
     /// The room's JID.

@@ -1,11 +1,13 @@
 //! XEP-0425: moderators retract the messages of others.
 
 use rookery_stanza::payload::retraction::RetractionTombstone;
-use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, ns as names};
+use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_xml::Element;
 
 use super::presence::occupant_id;
+use super::record::SubjectRecord;
 use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomInputOutcome};
+use super::subject::RoomSubject;
 use super::{Keeping, Room, RoomArchiveEntry, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -67,7 +69,7 @@ impl Room {
         moderation: ModerationRequest,
     ) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
-        self.remove_from_history(id, None);
+        self.forget_message(id, None, &mut step);
         let entry = |it: &Stanza| RoomArchiveEntry::of_room(it, moderation.by);
         self.broadcast(moderation.notice, Keeping::History, entry, &mut step);
         let reply = moderation.request.map(|it| it.result_reply(None));
@@ -75,9 +77,21 @@ impl Room {
         step
     }
 
-    /// Removes a retracted message and its other versions from the discussion history. If `sender` is set, the message
-    /// is removed only if its author has that occupant id.
-    pub(super) fn remove_from_history(&mut self, id: &str, sender: Option<&str>) {
+    /// Removes a retracted message and its other versions from the discussion history, and the subject that it has set.
+    /// If `sender` is set, the message is removed only if its author has that occupant id.
+    pub(super) fn forget_message(
+        &mut self,
+        id: &str,
+        sender: Option<&str>,
+        step: &mut RoomInputOutcome,
+    ) {
+        let sent = id.parse().ok().map(StoredMessageId::time);
+        let is_set_by_it = |it: &mut RoomSubject| {
+            sent == Some(it.set_at) && sender.is_none_or(|sender| is_sent_by(&it.message, sender))
+        };
+        if self.subject.take_if(is_set_by_it).is_some() {
+            step.remove(SubjectRecord::KIND, "");
+        }
         self.history.remove_versions(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
             own.is_some_and(|own| own.attribute("id") == Some(id))

@@ -13,6 +13,7 @@ use rookery_xml::Element;
 use super::access::{AffiliationEntry, Origin};
 use super::hats::Hat;
 use super::join::RESENT_JOIN_WINDOW_MS;
+pub(crate) use super::mentions::NotifiedRecord;
 use super::occupants::{Occupant, OccupantClient};
 pub(crate) use super::settings::RoomConfigRecord;
 use super::step::RoomInputOutcome;
@@ -31,6 +32,7 @@ pub(crate) const KINDS: &[&str] = &[
     SubjectRecord::KIND,
     RoomVCardRecord::KIND,
     HatRecord::KIND,
+    NotifiedRecord::KIND,
     removal::REMOVED_CONTACT_KIND,
 ];
 
@@ -39,6 +41,7 @@ pub(crate) const LISTS: &[&str] = &[
     AffiliationRecord::KIND,
     FollowerRecord::KIND,
     HatRecord::KIND,
+    NotifiedRecord::KIND,
     AUTHOR_KIND,
 ];
 
@@ -205,8 +208,8 @@ impl Room {
                     let record = RoomConfigRecord::from_record(&datum.value)?;
                     room.access.is_new = false;
                     room.access.is_locked = record.is_locked;
-                    (room.created, room.archive_off_since) =
-                        (record.created, record.archive_off_since);
+                    room.created = record.created;
+                    room.has_scheduled_erasure = record.archive_off_since > 0;
                     room.occupant_id_salt.clone_from(&record.occupant_id_salt);
                     room.access.settings = record.into_settings();
                 }
@@ -235,6 +238,10 @@ impl Room {
                 HatRecord::KIND => {
                     let record = HatRecord::from_record(&datum.value)?;
                     room.hats.put(&datum.name, record.into_hat());
+                }
+                NotifiedRecord::KIND => {
+                    let record = NotifiedRecord::from_record(&datum.value)?;
+                    (room.notified).insert(BareJid::from_prepared(&datum.name), record);
                 }
                 RoomDeliveryProgressRecord::KIND => {
                     room.checkpoint = RoomDeliveryProgressRecord::from_record(&datum.value)?;

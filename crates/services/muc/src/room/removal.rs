@@ -4,7 +4,7 @@ use rookery_stanza::{BareJid, ns as names};
 use rookery_storage::{AccountRecord, AccountRecordWrite, removal};
 
 use super::access::AffiliationEntry;
-use super::record::AUTHOR_KIND;
+use super::record::{AUTHOR_KIND, NotifiedRecord};
 use super::step::{RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room, is_sent_by};
 use crate::affiliation::Affiliation;
@@ -78,6 +78,9 @@ impl Room {
         self.unassign_all_hats(account, step);
         if self.followers() < followers {
             self.destroy_if_empty(account.as_jid(), step);
+        }
+        if self.notified.remove(account).is_some() {
+            step.remove(NotifiedRecord::KIND, account.as_str());
         }
         step.remove(AUTHOR_KIND, account.as_str());
         step.remove(removal::REMOVED_CONTACT_KIND, account.as_str());

@@ -103,6 +103,8 @@ pub enum RoomEffect {
     Erase(Box<MessageErasureRequest>),
     /// Removes the messages of a deleted account from the archive, without notifying the occupants.
     EraseDeleted(DeletedAuthor),
+    /// Deletes the messages up to this one, without notifying the occupants.
+    Clear(StoredMessageId),
 }
 
 /// The retraction of a message (XEP-0424, XEP-0425).

@@ -166,6 +166,7 @@ impl TestRoom {
                 | RoomActionAfterWrite::Erase(_)
                 | RoomActionAfterWrite::OptionsIgnored(_)
                 | RoomActionAfterWrite::EraseDeleted(_)
+                | RoomActionAfterWrite::Clear(_)
                 | RoomActionAfterWrite::Followers(_)
                 | RoomActionAfterWrite::CheckSession(_) => {}
             }

@@ -166,10 +166,13 @@ impl MucService {
         room: &BareJid,
         reason: Option<String>,
     ) -> Result<(), RoomAdminError> {
-        let created = self.read(room).await?.created;
+        let stored = self.read(room).await?;
+        let created = stored.created;
         if !self.serves(room.domain()) {
             // The room's host was removed, so no node runs the room.
             let context = self.context()?;
+            let holders = stored.copy_holders();
+            context.store.withdraw_all(room, None, &holders).await?;
             context.store.log.erase(room).await?;
             context.store.store.delete_account(room).await?;
             context
@@ -236,7 +239,8 @@ impl MucService {
     /// # Errors
     /// See [`RoomAdminError`].
     pub async fn erase(&self, room: &BareJid, user: &BareJid) -> Result<usize, RoomAdminError> {
-        let id = self.read_served(room).await?.occupant_id(user);
+        let stored = self.read_served(room).await?;
+        let id = stored.occupant_id(user);
         if user.local().is_none() {
             return self
                 .erase_authors(room, 0, |it| it.domain() == user.domain())
@@ -245,6 +249,10 @@ impl MucService {
         let store = &self.context()?.store;
         let said = store.messages_by(room, &id).await?.len();
         if said == 0 {
+            let holders = stored.copy_holders();
+            store
+                .withdraw_expired(room, &[&*id], u64::MAX, &holders)
+                .await?;
             return Ok(0);
         }
         self.send_request(room, erasure::command(user.as_str()))?;

@@ -9,7 +9,7 @@ use rookery_storage::message_log::MessageRow;
 use rookery_storage::{AccountRecordWrite, FencedStoreWriter, StoreError, removal};
 
 use super::RoomContext;
-use crate::room::{DeletedAuthor, is_sent_by, tombstone};
+use crate::room::{CopyHolders, DeletedAuthor, is_sent_by, tombstone};
 
 /// Maximum number of archive pages that a node erases from at a time.
 pub(super) const MAX_CONCURRENT_PAGES: usize = 4;
@@ -17,7 +17,8 @@ pub(super) const MAX_CONCURRENT_PAGES: usize = 4;
 /// The unfinished erasures of one room. One scan of the archive serves all that are queued when it starts.
 #[derive(Default)]
 pub(super) struct DeletedAuthorQueue {
-    queued: Mutex<Vec<DeletedAuthor>>,
+    /// The authors, and the holders of copies when the last of them was queued.
+    queued: Mutex<(Vec<DeletedAuthor>, CopyHolders)>,
     scan: tokio::sync::Mutex<()>,
 }
 
@@ -32,13 +33,18 @@ impl DeletedAuthorQueue {
         context: Arc<RoomContext>,
         handle: FencedStoreWriter,
         author: DeletedAuthor,
+        holders: CopyHolders,
         permit: Option<FlowControlPermit>,
     ) {
-        self.queued.lock().push(author);
+        {
+            let mut queued = self.queued.lock();
+            queued.0.push(author);
+            queued.1 = holders;
+        }
         let _scan = self.scan.lock().await;
-        let authors = std::mem::take(&mut *self.queued.lock());
+        let (authors, holders) = std::mem::take(&mut *self.queued.lock());
         if !authors.is_empty()
-            && let Err(error) = erase_all(&context, &handle, &authors).await
+            && let Err(error) = erase_all(&context, &handle, &authors, &holders).await
         {
             context.shared.metrics.failed_writes.increment();
             tracing::warn!(room = %handle.entity(), %error, "cannot erase a deleted account's messages; retrying when the room is next loaded");
@@ -51,19 +57,22 @@ async fn erase_all(
     context: &RoomContext,
     handle: &FencedStoreWriter,
     authors: &[DeletedAuthor],
+    holders: &CopyHolders,
 ) -> Result<(), StoreError> {
     let (room, store) = (handle.entity(), &context.store);
     let stone = tombstone("", context.shared.clock.unix_millis(), None);
+    for author in authors {
+        store
+            .withdraw_expired(room, &[&*author.occupant_id], author.until, holders)
+            .await?;
+    }
     let mut after = None;
     loop {
         let _turn = context.erasure_turns.acquire().await;
-        let page = store.read_after(room, after).await?;
+        let mut page = store.read_after(room, after).await?;
         after = page.rows.last().map(|row| row.id);
-        for row in page.rows {
-            if is_by_any(&row, authors) {
-                store.replace(room, row, stone.clone()).await?;
-            }
-        }
+        page.rows.retain(|row| is_by_any(row, authors));
+        store.replace(room, page.rows, &stone, holders).await?;
         if page.is_last || after.is_none() {
             break;
         }

@@ -1,25 +1,26 @@
-//! Replaces archived messages with tombstones (XEP-0424 §5.1), and erases an archive that was turned off.
+//! Replaces archived messages with tombstones (XEP-0424 §5.1), and clears an archive.
 
 use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, ArchiveRange, ForeignArchiveId, MessageLogPagingExt as _,
-    MessageRetention, MessageRow, PAGE_BYTES,
+    ArchivePageDirection, ArchiveRange, ForeignArchiveId, MessageLogPagingExt as _, MessageRow,
+    PAGE_BYTES,
 };
-use rookery_storage::record::VersionedRecord as _;
 use rookery_xml::Element;
 
 use super::store::{PAGE_SIZE, RoomStore};
 use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::ns;
-use crate::room::record::RoomConfigRecord;
 use crate::room::{
-    ErasedMessages, MessageErasureRequest, MessageRetraction, MessageVersions, ModerationRequest,
-    is_sent_by,
+    CopyHolders, ErasedMessages, MessageErasureRequest, MessageRetraction, MessageVersions,
+    ModerationRequest, is_sent_by,
 };
 
 /// How many pages of later messages an author's own retraction searches for corrections. The room waits meanwhile.
 const MAX_PAGES_FOR_AUTHOR: usize = 4;
+
+/// How many messages an erasure holds in memory.
+const ERASURE_BATCH: usize = 100;
 
 /// For how many other versions of a moderated message the occupants get a retraction.
 const MAX_ANNOUNCED_VERSIONS: usize = 100;
@@ -89,6 +90,7 @@ impl RoomStore {
         &self,
         room: &BareJid,
         retraction: MessageRetraction,
+        holders: &CopyHolders,
     ) -> Result<Option<Vec<Box<str>>>, StoreError> {
         let (sender, tombstone) = (retraction.sender.as_deref(), retraction.tombstone);
         let Some(row) = self.find(room, &retraction.id).await? else {
@@ -98,16 +100,13 @@ impl RoomStore {
         let Some(message) = message.filter(|it| sender.is_none_or(|id| is_sent_by(it, id))) else {
             return Ok(None);
         };
-        let (mut ids, pages) = (
-            Vec::new(),
-            sender.map_or(usize::MAX, |_| MAX_PAGES_FOR_AUTHOR),
-        );
+        let pages = sender.map_or(usize::MAX, |_| MAX_PAGES_FOR_AUTHOR);
+        let mut rows = self.other_versions(room, row.id, &message, pages).await?;
+        let ids = rows.iter().map(MessageRow::archive_id).collect();
         // The named message comes last, because a retry needs it to find the others.
-        for version in self.other_versions(room, row.id, &message, pages).await? {
-            ids.push(version.archive_id());
-            self.replace(room, version, tombstone.clone()).await?;
-        }
-        Ok(self.replace(room, row, tombstone).await?.then_some(ids))
+        rows.push(row);
+        self.replace(room, rows, &tombstone, holders).await?;
+        Ok(Some(ids))
     }
 
     /// Finds the other versions of a message: in the archive's page before it, and in as many `pages` after it.
@@ -177,26 +176,31 @@ impl RoomStore {
         }
     }
 
-    /// Replaces a message with a tombstone.
+    /// Replaces messages with tombstones. Their copies go first, because a retry needs the messages to find them.
     pub(super) async fn replace(
         &self,
         room: &BareJid,
-        row: MessageRow,
-        tombstone: Element,
-    ) -> Result<bool, StoreError> {
-        let Ok(original) = Stanza::parse_trusted(row.payload) else {
-            return Ok(false);
-        };
-        let mut stone = Stanza::message(MessageType::Groupchat);
-        stone.from.clone_from(&original.from);
-        stone.id.clone_from(&original.id);
-        if let Ok(Some(id)) = original.child("occupant-id", ns::OCCUPANT_ID) {
-            stone.append(id);
+        rows: Vec<MessageRow>,
+        tombstone: &Element,
+        holders: &CopyHolders,
+    ) -> Result<(), StoreError> {
+        self.withdraw(room, &rows, holders).await?;
+        for row in rows {
+            let Ok(original) = Stanza::parse_trusted(row.payload) else {
+                continue;
+            };
+            let mut stone = Stanza::message(MessageType::Groupchat);
+            stone.from.clone_from(&original.from);
+            stone.id.clone_from(&original.id);
+            if let Ok(Some(id)) = original.child("occupant-id", ns::OCCUPANT_ID) {
+                stone.append(id);
+            }
+            stone.append(tombstone.clone());
+            let mut payload = Vec::new();
+            stone.write(&mut payload);
+            self.log.replace(room, row.id, payload.into()).await?;
         }
-        stone.append(tombstone);
-        let mut payload = Vec::new();
-        stone.write(&mut payload);
-        self.log.replace(room, row.id, payload.into()).await
+        Ok(())
     }
 
     /// The ids of an occupant's stored messages that are not retracted.
@@ -231,35 +235,29 @@ impl RoomStore {
         }
     }
 
-    /// Erases a room's archived messages if its archive has been off for `age` milliseconds.
-    pub(super) async fn erase_former_archive(
+    /// Deletes the messages up to `until`, oldest first, after their copies.
+    pub(super) async fn clear(
         &self,
         room: &BareJid,
-        age: u64,
-        now: u64,
+        until: StoredMessageId,
+        holders: &CopyHolders,
     ) -> Result<(), StoreError> {
-        // PostgreSQL deletes messages beyond a number at once, but only hides expired ones.
-        let retention = MessageRetention {
-            max_archived_rows: 0,
-            ..MessageRetention::forever(now)
-        };
-        let kind = RoomConfigRecord::KIND;
-        while let Some(stored) = self.store.read_data(room, kind, Some("")).await?.pop() {
-            let since = RoomConfigRecord::from_record(&stored.value)?.archive_off_since;
-            if !(1..now.saturating_sub(age)).contains(&since) {
-                break;
+        self.withdraw_all(room, Some(until), holders).await?;
+        let mut after = None;
+        loop {
+            let rows = self.read_after(room, after).await?.rows;
+            let ids: Vec<_> = rows
+                .iter()
+                .map(|it| it.id)
+                .filter(|it| *it <= until)
+                .collect();
+            after = ids.last().copied();
+            if after.is_none() {
+                return Ok(());
             }
-            // Counting first spares the new messages of an archive that is turned on meanwhile.
-            let earlier = ArchiveFilter {
-                end: Some(since),
-                ..ArchiveFilter::default()
-            };
-            let due = self.log.count(room, earlier, PAGE_SIZE).await?;
-            if due == 0 || self.log.trim(room, retention, due).await?.removed == 0 {
-                break;
-            }
+            self.log.unarchive(room, &ids).await?;
+            self.log.confirm(room, ids).await?;
         }
-        Ok(())
     }
 
     /// Replaces messages with tombstones, and returns their archive ids, as clients see them.
@@ -268,17 +266,24 @@ impl RoomStore {
         room: &BareJid,
         messages: &ErasedMessages,
         tombstone: &Element,
+        holders: &CopyHolders,
     ) -> Result<Vec<Box<str>>, StoreError> {
         let mut erased = Vec::new();
         let ids = match messages {
-            ErasedMessages::Author(id) => self.messages_by(room, id).await?,
+            ErasedMessages::Author(id) => {
+                self.withdraw_expired(room, &[&**id], u64::MAX, holders)
+                    .await?;
+                self.messages_by(room, id).await?
+            }
             ErasedMessages::Listed(ids) => ids.clone(),
         };
-        for own in ids {
-            if let Some(row) = self.row(room, own).await? {
-                erased.push(row.archive_id());
-                self.replace(room, row, tombstone.clone()).await?;
+        for batch in ids.chunks(ERASURE_BATCH) {
+            let mut rows = Vec::new();
+            for id in batch {
+                rows.extend(self.row(room, *id).await?);
             }
+            erased.extend(rows.iter().map(MessageRow::archive_id));
+            self.replace(room, rows, tombstone, holders).await?;
         }
         Ok(erased)
     }
@@ -308,10 +313,17 @@ mod tests {
             sender: None,
             tombstone: Element::new("retracted", names::RETRACTION),
         };
-        assert_eq!(store.retract(&room, retraction("unknown")).await, Ok(None));
+        let holders = CopyHolders::default();
+        assert_eq!(
+            store.retract(&room, retraction("unknown"), &holders).await,
+            Ok(None)
+        );
         for imported in rows.into_iter().map(|it| it.row) {
             let id = imported.archive_id();
-            let found = store.retract(&room, retraction(&id)).await.unwrap();
+            let found = store
+                .retract(&room, retraction(&id), &holders)
+                .await
+                .unwrap();
             assert!(found.is_some(), "{id}");
             let row = store.row(&room, imported.id).await.unwrap().unwrap();
             let mut stanza = Stanza::parse_trusted(row.payload.clone()).unwrap();

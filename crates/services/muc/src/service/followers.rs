@@ -15,7 +15,7 @@ use super::{MucService, RoomContext};
 use crate::room::followers::{expiring_term, is_expired, subscription_element};
 use crate::room::record::RoomConfigRecord;
 
-/// How long after its start, and then how often, a node looks for expired phones and archives.
+/// How long after its start, and then how often, a node looks for expired phones.
 const EXPIRY_DELAY: Duration = Duration::from_secs(15);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 
@@ -56,17 +56,14 @@ pub async fn pending_room_messages(
 
 impl MucService {
     /// Periodically loads this node's temporary rooms that have expired phones, because nothing else would end them. Also
-    /// erases the archives that have been off for `muc.unarchived_days`.
+    /// loads the rooms that have a scheduled erasure, which cancels it.
     pub async fn expire_phones(self) -> ! {
         tokio::time::sleep(EXPIRY_DELAY).await;
         loop {
-            if let Some(context) = self.running.get().map(|it| &it.context) {
-                if let Err(error) = context.wake_expiring_rooms().await {
-                    tracing::warn!(%error, "cannot search for abandoned temporary rooms; retrying later");
-                }
-                if let Err(error) = context.erase_former_archives().await {
-                    tracing::warn!(%error, "cannot erase the archives that were turned off; retrying later");
-                }
+            if let Some(running) = self.running.get()
+                && let Err(error) = running.context.wake_expiring_rooms().await
+            {
+                tracing::warn!(%error, "cannot search for abandoned temporary rooms; retrying later");
             }
             tokio::time::sleep(EXPIRY_INTERVAL).await;
         }
@@ -94,29 +91,13 @@ impl RoomContext {
         self.nodes.as_ref().is_none_or(|it| it.home(room).is_none())
     }
 
-    async fn erase_former_archives(&self) -> Result<(), StoreError> {
-        let (domains, store) = (self.shared.domains.to_vec(), &self.store);
-        let found =
-            store
-                .store
-                .find_in_domains(&domains, RoomConfigRecord::KIND, vec![expiring_term()]);
-        let (age, now) = (
-            self.shared.config.get().unarchived_ms(),
-            self.shared.clock.unix_millis(),
-        );
-        for (room, _) in found.await?.iter().filter(|(room, _)| self.is_here(room)) {
-            store.erase_former_archive(room, age, now).await?;
-        }
-        Ok(())
-    }
-
     async fn wake_expiring_rooms(&self) -> Result<(), StoreError> {
         let domains = self.shared.domains.to_vec();
-        let found = self
-            .store
-            .store
-            .find_in_domains(&domains, FollowerRecord::KIND, vec![expiring_term()])
-            .await?;
+        let find = |kind| (self.store.store).find_in_domains(&domains, kind, vec![expiring_term()]);
+        for (room, _) in find(RoomConfigRecord::KIND).await? {
+            self.wake(&room);
+        }
+        let found = find(FollowerRecord::KIND).await?;
         let (config, now, mut woken) = (
             self.shared.config.get(),
             self.shared.clock.unix_millis(),

@@ -1,4 +1,4 @@
-//! An operator's measures against a flood: closing a room to its guests, and erasing the messages of many authors.
+//! An operator's measures against a flood: closing a room to its guests, and erasing the messages of many authors or all.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::StoreError;
+use rookery_storage::message_log::{ArchivePageDirection, ArchiveRange, PAGE_BYTES};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
@@ -78,6 +79,46 @@ impl MucService {
             done.messages = self.erase_authors(room, since, is_outsider).await?;
         }
         Ok(done)
+    }
+
+    /// Deletes all messages that a room has now, and their copies in local accounts.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn clear(&self, room: &BareJid) -> Result<(), RoomAdminError> {
+        let holders = self.read_served(room).await?.copy_holders();
+        let store = &self.context()?.store;
+        let Some(until) = store.log.tail(room).await?.last else {
+            return Ok(());
+        };
+        self.send_request(room, erasure::clear_request(until))?;
+        let (range, end) = (
+            ArchiveRange::for_delivery(room, None, None),
+            ArchivePageDirection::Oldest,
+        );
+        let oldest = async || {
+            let page = range.scan(&*store.log, end, 1, PAGE_BYTES).await?;
+            Ok::<_, StoreError>(page.rows.first().map(|it| it.id).filter(|it| *it <= until))
+        };
+        let mut left = oldest().await?;
+        if left.is_none() {
+            // Only copies may be left, and the log would not show when the room has taken those back.
+            return Ok(store.withdraw_all(room, Some(until), &holders).await?);
+        }
+        while left.is_some() {
+            let progress = async {
+                loop {
+                    sleep(POLL_INTERVAL).await;
+                    match oldest().await {
+                        Ok(now) if now == left => {}
+                        changed => return changed,
+                    }
+                }
+            };
+            left = (timeout(REQUEST_TIMEOUT, progress).await)
+                .map_err(|_| RoomAdminError::TimedOut)??;
+        }
+        Ok(())
     }
 
     async fn end_memberships(

@@ -4,6 +4,7 @@
 mod access_tests;
 mod administration;
 mod archive;
+mod copies;
 mod creation;
 mod deleted_authors;
 mod domain;

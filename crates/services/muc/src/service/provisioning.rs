@@ -43,7 +43,8 @@ impl MucService {
         self.form_of(&mut new)
     }
 
-    /// Creates a persistent room, which is stored with `form` already applied.
+    /// Creates a persistent room, which is stored with `form` already applied. `public_by_default` lists it, unless
+    /// `form` or `muc.default_options` decides that.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
@@ -53,6 +54,7 @@ impl MucService {
         owner: Option<&BareJid>,
         name: Option<String>,
         form: Option<&DataForm>,
+        public_by_default: bool,
     ) -> Result<(), RoomAdminError> {
         let context = self.context()?;
         if !self.shared.domains.contains(room.domain()) || room.local().is_none() {
@@ -64,6 +66,9 @@ impl MucService {
         let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
         let mut step = RoomInputOutcome::default();
         new.created = self.shared.clock.unix_millis();
+        if public_by_default {
+            new.list_by_default();
+        }
         new.create_persistent(owner, name, &mut step);
         if let Some(form) = form {
             let query = Element::new("query", ns::OWNER).with_child(form.to_element());

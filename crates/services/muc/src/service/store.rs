@@ -188,7 +188,7 @@ impl RoomStore {
         ingress: StanzaDedupId,
     ) -> Result<Vec<StoredMessageId>, StoreError> {
         if write.destroys {
-            return destroy(handle, write.records).await.map(|()| Vec::new());
+            return self.destroy(handle, write).await.map(|()| Vec::new());
         }
         if write.creates {
             handle.create().await?;
@@ -196,7 +196,8 @@ impl RoomStore {
         // Apply retractions before archiving the messages that request them. If the write fails in
         // between and is retried, applying a retraction twice is harmless.
         for retraction in write.retractions {
-            self.retract(handle.entity(), retraction).await?;
+            self.retract(handle.entity(), retraction, &write.holders)
+                .await?;
         }
         if !authors.is_empty() {
             // The index of authors only grows, so it must leave space for the room's other records.
@@ -228,21 +229,25 @@ impl RoomStore {
             )),
         }
     }
-}
 
-/// Deletes the room's archive and then its records. The tombstone among `records`, if there is one, is written first.
-async fn destroy(
-    handle: &FencedStoreWriter,
-    mut records: Vec<AccountRecordWrite>,
-) -> Result<(), StoreError> {
-    records.retain(|it| {
-        matches!(it, AccountRecordWrite::Put { kind, .. } if *kind == RoomDeliveryProgressRecord::KIND)
-    });
-    if let Some(tombstone) = records.pop() {
-        // A room that is full can be destroyed too.
-        handle.update(vec![tombstone], 2 * MAX_RECORD_BYTES).await?;
+    /// Deletes the copies of the room's messages, its archive and then its records. The tombstone among the records, if
+    /// there is one, is written first.
+    async fn destroy(
+        &self,
+        handle: &FencedStoreWriter,
+        mut write: RoomStoreWrite,
+    ) -> Result<(), StoreError> {
+        write.records.retain(|it| {
+            matches!(it, AccountRecordWrite::Put { kind, .. } if *kind == RoomDeliveryProgressRecord::KIND)
+        });
+        if let Some(tombstone) = write.records.pop() {
+            // A room that is full can be destroyed too.
+            handle.update(vec![tombstone], 2 * MAX_RECORD_BYTES).await?;
+        }
+        self.withdraw_all(handle.entity(), None, &write.holders)
+            .await?;
+        handle.destroy().await
     }
-    handle.destroy().await
 }
 
 async fn append(

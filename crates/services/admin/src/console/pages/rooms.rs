@@ -86,7 +86,7 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
         (users(cx, &room, "occupants", &html! {}))
         (followers)
         (users(cx, &room, "affiliations", &cx.button("Add or ban a user", "set_affiliation", &[])))
-        (danger_zone(cx, &["lock_down_room", "erase_messages", "destroy_room"], &[]))
+        (danger_zone(cx, &["lock_down_room", "erase_messages", "clear_room", "destroy_room"], &[]))
     };
     Ok(View {
         badges: html! { @for setting in room.texts("settings") { span.badge { (label(&setting)) } } },

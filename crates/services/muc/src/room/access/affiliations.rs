@@ -140,6 +140,12 @@ impl RoomAffiliations {
         all.filter(move |(_, it)| it.affiliation == affiliation)
     }
 
+    /// The entries of the members, admins and owners.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&BareJid, &AffiliationEntry)> {
+        let all = self.list.iter();
+        all.filter(|(_, it)| it.affiliation >= Affiliation::Member)
+    }
+
     /// Whether there is an entry for exactly this JID.
     pub(crate) fn has(&self, account: &BareJid) -> bool {
         self.list.contains_key(account)

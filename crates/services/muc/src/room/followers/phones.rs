@@ -19,7 +19,7 @@ const FAILOVER_MS: u64 = 30_000;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Marks the records that expire: a phone that may keep a temporary room, and the settings of a room whose archive is off.
+/// Marks the records that expire: a phone that may keep a temporary room, and settings with a scheduled erasure.
 pub(crate) fn expiring_term() -> SearchTerm {
     SearchTerm {
         field: "expires",

@@ -154,7 +154,7 @@ impl Default for RoomAccessSettings {
             allows_subscription: false,
             max_occupants: None,
             members_invite: false,
-            is_public: true,
+            is_public: false,
             is_persistent: false,
         }
     }

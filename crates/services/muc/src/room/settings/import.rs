@@ -41,7 +41,6 @@ impl RoomSettings {
     fn closed() -> Self {
         let mut settings = Self::default();
         settings.access.is_members_only = true;
-        settings.access.is_public = false;
         settings.access.is_persistent = true;
         settings.access.allows_registration = false;
         settings.messaging.is_moderated = true;

@@ -65,7 +65,7 @@ pub(crate) struct RoomConfigRecord {
     pub(crate) occupant_id_salt: Option<String>,
     #[prost(bool, tag = "26")]
     pub(crate) lacks_archive: bool,
-    /// When the archive was turned off, in unix milliseconds; 0 if it is on, or had no messages then.
+    /// Above 0 if release 0.3.0 has scheduled the erasure of the archive.
     #[prost(uint64, tag = "27")]
     pub(crate) archive_off_since: u64,
     #[prost(bool, tag = "28")]

@@ -18,6 +18,7 @@ use rookery_stanza::payload::room_update::{RoomUpdate, RoomUpdateKind};
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, ns as names};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{ArchiveFilter, MemoryMessageLog};
+use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{FencedStoreWriter, StoreAndMessageLog, StoredEntityKind, WriteFencingToken};
 use rookery_xml::Element;
 
@@ -25,7 +26,9 @@ use self::model::{Action, Message, Model, Setting, USERS, action};
 use self::stanzas::{OWNER, SERVICE, client, room};
 use super::store::RoomStore;
 use crate::home::{FollowerOutput, LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
-use crate::room::{Room, SharedRoomConfig, record};
+use crate::room::followers::expiring_term;
+use crate::room::record::RoomConfigRecord;
+use crate::room::{Room, RoomInputOutcome, SharedRoomConfig, record};
 
 const NOW: u64 = 1_700_000_000_000;
 const HISTORY: usize = 20;
@@ -374,28 +377,37 @@ proptest! {
 }
 
 #[test]
-fn an_archive_is_erased_once_it_has_been_off_for_the_configured_time() {
-    const WEEK: u64 = 7 * 86_400_000;
-    let (off, on) = (
-        Action::Configure(Setting::Archive, false),
-        Action::Configure(Setting::Archive, true),
+fn turning_the_archive_off_schedules_no_erasure_and_loading_cancels_that_of_an_earlier_release() {
+    let scheduled = |run: &Run| {
+        let (domains, term) = ([SERVICE.to_owned()], vec![expiring_term()]);
+        let found = run
+            .store
+            .store
+            .find_in_domains(&domains, RoomConfigRecord::KIND, term);
+        ready(found).len()
+    };
+    let mut run = Run::new();
+    run.play(Action::Say(Message::Text));
+    run.play(Action::Configure(Setting::Archive, false));
+    run.flush();
+    assert_eq!(scheduled(&run), 0);
+
+    let stored = ready(
+        run.store
+            .store
+            .read_data(&room(), RoomConfigRecord::KIND, None),
     );
-    for (actions, after, left) in [
-        (&[off][..], WEEK - 1000, 1),
-        (&[off, Action::Restart, off], WEEK + 1000, 0),
-        (&[off, on], WEEK + 1000, 1),
-        (&[], WEEK + 1000, 1),
-    ] {
-        let mut run = Run::new();
-        for action in [Action::Say(Message::Text)].iter().chain(actions) {
-            run.play(*action);
-        }
-        run.flush();
-        ready(run.store.erase_former_archive(&room(), WEEK, NOW + after));
-        assert_eq!(
-            ready(run.store.log.count(&room(), ArchiveFilter::default(), 9)),
-            left,
-            "{actions:?}"
-        );
-    }
+    let mut config = RoomConfigRecord::from_record(&stored[0].value).unwrap();
+    config.archive_off_since = NOW;
+    let mut old = RoomInputOutcome::default();
+    old.put_with(RoomConfigRecord::KIND, "", &config, vec![expiring_term()]);
+    ready(run.handle.update(old.records, u64::MAX));
+    assert_eq!(scheduled(&run), 1);
+    run.restart();
+    assert_eq!(scheduled(&run), 0);
+    assert!(!open(&run.store).1.access.has_archive());
+    assert_eq!(
+        ready(run.store.log.count(&room(), ArchiveFilter::default(), 9)),
+        1
+    );
 }

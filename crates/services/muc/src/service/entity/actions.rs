@@ -20,6 +20,12 @@ impl RoomActorState {
         output: &mut ServiceOutput<Self>,
     ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
+        let holders = || {
+            self.home
+                .as_ref()
+                .map(|it| it.copy_holders())
+                .unwrap_or_default()
+        };
         match out {
             RoomActionAfterWrite::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
             RoomActionAfterWrite::Many(stanza, to) => {
@@ -37,26 +43,45 @@ impl RoomActorState {
                 });
             }
             RoomActionAfterWrite::Moderate(retraction, moderation) => {
-                let (context, room) = task();
+                let ((context, room), holders) = (task(), holders());
                 output.spawn(async move {
                     let id = retraction.id.clone();
-                    let found = context.store.retract(&room, retraction).await;
+                    let found = context.store.retract(&room, retraction, &holders).await;
                     Some(RoomActorEvent::Moderated(id, found, moderation))
                 });
             }
             RoomActionAfterWrite::Erase(erasure) => {
-                let (context, room) = task();
+                let ((context, room), holders) = (task(), holders());
                 output.spawn(async move {
-                    let erased =
-                        (context.store).erase(&room, &erasure.messages, &erasure.tombstone);
+                    let erased = (context.store).erase(
+                        &room,
+                        &erasure.messages,
+                        &erasure.tombstone,
+                        &holders,
+                    );
                     Some(RoomActorEvent::Erased(erased.await, erasure))
                 });
             }
             RoomActionAfterWrite::EraseDeleted(author) => {
                 let (queue, context) =
                     (Arc::clone(&self.deleted_authors), Arc::clone(&self.context));
-                let erased = queue.erase(context, self.handle.clone(), author, permit.cloned());
+                let erased = queue.erase(
+                    context,
+                    self.handle.clone(),
+                    author,
+                    holders(),
+                    permit.cloned(),
+                );
                 output.spawn(erased.map(|()| None));
+            }
+            RoomActionAfterWrite::Clear(until) => {
+                let ((context, room), holders) = (task(), holders());
+                output.spawn(async move {
+                    if let Err(error) = context.store.clear(&room, until, &holders).await {
+                        tracing::warn!(%room, %error, "cannot clear the room's archive; the requester gets an error");
+                    }
+                    None
+                });
             }
             RoomActionAfterWrite::CheckSession(client) => self.check_sessions(vec![client], output),
             RoomActionAfterWrite::OptionsIgnored(names) => {

@@ -395,7 +395,11 @@ impl ServiceStateMachine for RoomActorState {
             .unwrap_or_else(|| self.context.shared.permit());
         let hosts = self.context.shared.hosts.snapshot();
         let is_remote = |to: &Jid| !hosts.contains(to.domain());
+        let earlier = output.stanzas.len();
         in_flight.track(batch, permit, is_remote, &mut output.stanzas);
+        if let Some((home, sent)) = self.home.as_mut().zip(output.stanzas.get_mut(earlier..)) {
+            home.track_notification(sent, is_remote);
+        }
         // An account must see an occupant's copy first, to know that this session needs no wrapper.
         output.stanzas.append(&mut updates);
     }
