@@ -219,7 +219,7 @@ async fn a_group_stays_within_its_host() {
         ("add_group_members", "members", "bob@example.org", 409),
         ("add_group_members", "members", "nobody@localhost", 409),
         ("set_group", "sees", "board", 400),
-        ("remove_group_members", "members", "bob@example.org", 200),
+        ("remove_group_members", "members", "bob@example.org", 409),
     ] {
         let mut fields = json!({ "host": "localhost", "group": "sales", field: [value] });
         assert_eq!(
