@@ -283,6 +283,7 @@ async fn add_room_and_service(alice: &mut Client) {
         .unwrap();
     let settings = form(&[
         ("muc#roomconfig_persistentroom", "1"),
+        ("muc#roomconfig_publicroom", "1"),
         ("muc#roomconfig_roomname", "The team"),
     ]);
     set(

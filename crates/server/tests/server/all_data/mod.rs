@@ -119,6 +119,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         server.restart().await.unwrap();
         check_everything(server).await;
         reports::check(server).await;
+        reports::check_remains(server).await;
     }
 }
 
@@ -210,7 +211,14 @@ async fn assert_no_record_of_alice(server: &Server) {
             let is_own = account.account.as_str() == "alice@localhost" && !is_successors;
             let names_her = record.record.name.contains("alice@")
                 || record.terms.iter().any(|(_, it)| it.contains("alice@"));
-            assert!(!is_own && !names_her, "{}: {record:?}", account.account);
+            // Reports and the tombstone outlive the account.
+            let stays = ["host.report", "host.user_report", "host.deleted_name"]
+                .contains(&&*record.record.kind);
+            assert!(
+                stays || !is_own && !names_her,
+                "{}: {record:?}",
+                account.account
+            );
         }
     }
 }
