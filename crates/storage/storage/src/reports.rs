@@ -99,8 +99,9 @@ impl AbuseReport {
         if self.is_from_server() {
             (SERVER_KIND, format!("{} {}", self.reporter, self.reported))
         } else if self.is_moved {
-            let parts = [&self.reporter, &self.sender, &self.reported];
-            (MOVED_KIND, parts.map(String::as_str).join(" "))
+            // Without `sender`, which is hidden from some of those who dismiss a report.
+            let name = format!("{} {} {}", self.reporter, self.time, self.reported);
+            (MOVED_KIND, name)
         } else {
             (USER_KIND, self.reported.clone())
         }
