@@ -8,7 +8,8 @@ from pathlib import Path
 import kit
 
 POSTGRES_DURABILITY = 'PostgreSQL with a synchronous standby (durability = "failover")'
-REDIS_DURABILITY = 'Redis with a replica and append-only files (durability = "wait")'
+SYNCED = {"appendonly": "yes", "appendfsync": "always"}
+REDIS_DURABILITY = 'Redis with a replica and append-only files, synced on each write (durability = "wait")'
 #: Rookery's role is as the manual advises: no superuser, but it may see the standbys' positions.
 ROLE = "rookery"
 CREATE_DATABASE = f"""
@@ -48,11 +49,11 @@ def replicated_postgres() -> Iterator[Postgres]:
 
 class ReplicatedRedis(kit.redis.Redis):
     def __init__(self, parent: Path):
-        super().__init__(parent, {"appendonly": "yes", "min-replicas-to-write": 1, "repl-diskless-sync-delay": 0})
+        super().__init__(parent, {**SYNCED, "min-replicas-to-write": 1, "repl-diskless-sync-delay": 0})
 
     def start(self, *, wait: bool = True) -> None:
         super().start()
-        self.add_replica({"appendonly": "yes"})
+        self.add_replica(SYNCED)
         announce(REDIS_DURABILITY)
 
     def pid_arguments(self) -> list[str]:

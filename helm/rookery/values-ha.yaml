@@ -1,11 +1,11 @@
 # Three pods in three zones, tolerating the loss of one. Requires cert-manager, the Prometheus operator in the namespace
-# `monitoring`, and a store: either PostgreSQL (see values-cloudnativepg.yaml), or a Redis with two replicas, named in
-# `config.store.redis.urls`.
+# `monitoring`, and PostgreSQL with a synchronous standby: add values-cloudnativepg.yaml, or name the Secret with its URL in
+# `postgres.existingSecret`. For Redis, set `config.store.kind`.
 replicaCount: 3
 # Takes effect with `autoscaling.enabled`.
 autoscaling: {scaleDown: true}
 config:
-  store: {kind: redis}
+  store: {kind: postgres}
   # Half of the timeout is spent moving sessions to other pods, at 500 per second: 60000 sessions here.
   shutdown: {grace_seconds: 15, timeout_seconds: 240}
 terminationGracePeriodSeconds: 270

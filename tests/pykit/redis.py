@@ -46,7 +46,7 @@ class Redis(Server):
 
     def rookery_settings(self) -> Mapping[str, object]:
         """Selects this server as Rookery's store. With replicas, writes wait for them."""
-        replicated = "wait" if self.settings.get("appendonly") == "yes" else "waitmemory"
+        replicated = "wait" if self.settings.get("appendfsync") == "always" else "waitmemory"
         url, durability = f"redis://127.0.0.1:{self.port}", replicated if self.replicas else "reply"
         return {"store.kind": "redis", "store.redis.urls": url, "store.redis.durability": durability}
 

@@ -9,10 +9,10 @@
 {{- $postgres := .Values.postgres | default dict -}}
 {{- $settings := .Values.config.store.postgres | default dict -}}
 {{- if not (or $settings.url $settings.url_file (and $postgres.existingSecret (not $postgres.passwordKey))) -}}
-{{- fail "postgres.existingSecret: name a Secret with the connection URL, or set config.store.postgres.url" -}}
+{{- fail "postgres.existingSecret: name a Secret with the connection URL, or set config.store.postgres.url; for Redis, set config.store.kind" -}}
 {{- end -}}
 {{- else if not (dig "store" "redis" "urls" list .Values.config) -}}
-{{- fail "config.store.redis.urls: set the Redis addresses, such as [redis://redis:6379]" -}}
+{{- fail "config.store.redis.urls: set the Redis addresses, such as [rediss://redis:6379]" -}}
 {{- end -}}
 {{- if not (or (include "rookery.clusterTlsSecret" .) (dig "cluster" "plaintext" false .Values.config)) -}}
 {{- fail "clusterTls: the pods need a certificate to trust each other; set existingSecret or certManager" -}}

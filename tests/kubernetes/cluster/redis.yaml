@@ -29,7 +29,7 @@ spec:
           args:
             - |
               [ "$HOSTNAME" = redis-0 ] || set -- --replicaof primary.redis 6379
-              exec redis-server --dir /data --appendonly yes --save "" --repl-diskless-sync-delay 0 \
+              exec redis-server --dir /data --appendonly yes --appendfsync always --save "" --repl-diskless-sync-delay 0 \
                 --requirepass "$REDISCLI_AUTH" --masterauth "$REDISCLI_AUTH" "$@"
           readinessProbe:
             tcpSocket: {port: 6379}

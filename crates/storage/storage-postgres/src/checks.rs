@@ -66,9 +66,8 @@ impl ServerState {
         self.connections * 5 >= self.connection_limit * 4
     }
 
-    /// Why the node must not be ready with this primary, and what to do.
-    pub(crate) fn fault(&self, durability: PostgresDurability) -> Option<&'static str> {
-        let needs_standby = durability == PostgresDurability::Failover;
+    /// The setting or missing right that makes writes to this primary unsafe, and what to do. Only an operator ends that.
+    pub(crate) fn unsafe_setting(&self, durability: PostgresDurability) -> Option<&'static str> {
         Some(if self.version < 140_000 {
             "PostgreSQL 14 or later is required"
         } else if !matches!(self.encoding.as_str(), "UTF8" | "SQL_ASCII") {
@@ -76,6 +75,25 @@ impl ServerState {
         } else if !self.syncs_to_disk && durability != PostgresDurability::Service {
             "fsync is off, so a power loss would lose acknowledged messages; turn it on, or set \
              store.postgres.durability = \"service\" if a managed service keeps the write-ahead log elsewhere, as Neon does"
+        } else if durability == PostgresDurability::Failover
+            && self.names_standbys
+            && !self.sees_positions
+        {
+            "the role cannot see what the standbys have received, so a failover could lose acknowledged messages; \
+             run GRANT pg_monitor TO the role, or set store.postgres.durability = \"service\" to trust the server"
+        } else if self.has_open_search_path {
+            "every role may create functions in the schema public, and behind a pooler these could run with \
+             Rookery's rights; run REVOKE CREATE ON SCHEMA public FROM PUBLIC"
+        } else {
+            return None;
+        })
+    }
+
+    /// Why the node must not be ready with this primary, and what to do.
+    pub(crate) fn fault(&self, durability: PostgresDurability) -> Option<&'static str> {
+        let needs_standby = durability == PostgresDurability::Failover;
+        Some(if let Some(setting) = self.unsafe_setting(durability) {
+            setting
         } else if needs_standby && !self.names_standbys {
             "synchronous_standby_names is empty, so a failover would lose acknowledged messages; \
              configure a synchronous standby, or set store.postgres.durability = \"restart\""
@@ -104,17 +122,6 @@ impl ServerState {
         }
         if !self.reads_committed {
             let warning = "default_transaction_isolation is not 'read committed'; Rookery sets it for its own sessions";
-            warnings.push(warning.to_owned());
-        }
-        if durability == PostgresDurability::Failover && !self.sees_positions {
-            let warning = "the role cannot see what the standbys have received, so a failover could lose acknowledged \
-                 messages; grant pg_monitor to the role, or else ensure that synchronous_standby_names lists the \
-                 standbys by name and is never empty, not even after a failover";
-            warnings.push(warning.to_owned());
-        }
-        if self.has_open_search_path {
-            let warning = "every role may create functions in the schema public, and behind a pooler these could run \
-                 with Rookery's rights; run REVOKE CREATE ON SCHEMA public FROM PUBLIC";
             warnings.push(warning.to_owned());
         }
         warnings
@@ -157,6 +164,8 @@ mod tests {
             (state(|it| it.syncs_to_disk = false), [true, true, false]),
             (state(|it| it.names_standbys = false), [true, false, false]),
             (state(|it| it.has_standby = false), [true, false, false]),
+            (state(|it| it.sees_positions = false), [true, false, false]),
+            (state(|it| it.has_open_search_path = true), [true; 3]),
         ] {
             let faults = [Failover, Restart, Service].map(|it| state.fault(it).is_some());
             assert_eq!(faults, expected, "{state:?}");
@@ -171,8 +180,6 @@ mod tests {
                 state(|it| it.synchronous_commit = "remote_write".to_owned()),
                 [1, 0, 1],
             ),
-            (state(|it| it.sees_positions = false), [1, 0, 0]),
-            (state(|it| it.has_open_search_path = true), [1, 1, 1]),
         ] {
             let warnings = [Failover, Restart, Service].map(|it| state.warnings(it).len());
             assert_eq!(warnings, expected, "{state:?}");

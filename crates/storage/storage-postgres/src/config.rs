@@ -27,8 +27,8 @@ pub struct PostgresConfig {
     /// File that contains the password. Read for each new connection.
     pub password_file: Option<PathBuf>,
     /// What an acknowledged write survives. `failover`: the loss of the primary, because a synchronous standby has the
-    /// write on disk; without such a standby, writes are refused. `restart`: a crash or power loss of the primary, but
-    /// not the loss of its disk; also for managed services that replicate the disk itself. `service`: whatever a managed
+    /// write on disk; writes are refused without such a standby, or if the role lacks `pg_monitor`. `restart`: a crash
+    /// or power loss of the primary, but not the loss of its disk; also for managed services that replicate the disk itself. `service`: whatever a managed
     /// service promises for a synchronous commit; neither `fsync` nor standbys are checked.
     pub durability: PostgresDurability,
     /// Maximum connections for reads. Each node also opens `write_connections`, `append_connections` and one

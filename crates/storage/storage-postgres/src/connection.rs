@@ -36,8 +36,9 @@ const BEGIN_READ: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
     SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
-/// Returns a row once a standby has the last commit.
-const AWAIT_STANDBY: &str = "SELECT WHERE rookery.await_standby()";
+/// Returns a row once a standby has the last commit. Without the role, the function would trust the server's settings.
+const AWAIT_STANDBY: &str = "SELECT WHERE CASE WHEN rookery.await_standby()
+    THEN pg_catalog.pg_has_role('pg_read_all_stats', 'USAGE') END";
 
 /// Opens connections. The tasks that drive them run in `scope`.
 #[derive(Debug)]

@@ -117,6 +117,7 @@ impl PrimaryMonitor {
             match self.recheck(&host.connection).await {
                 Ok((state, fault)) => {
                     self.warn_of(&state, Some(&host.state));
+                    self.report_settings(&state);
                     (host.state, host.fault) = (state, fault);
                     self.watched = Some(host);
                 }
@@ -191,6 +192,7 @@ impl PrimaryMonitor {
         };
         tracing::info!(host = host.name, "connected to the PostgreSQL {role}");
         self.warn_of(&host.state, None);
+        self.report_settings(&host.state);
         // If this fails, so does the next check.
         drop(self.require_receipts(&host.connection).await);
         self.is_emptied = false;
@@ -199,6 +201,11 @@ impl PrimaryMonitor {
         }
         *self.status.primary.lock() = Some(host.primary.clone());
         self.watched = Some(host);
+    }
+
+    /// Refuses or allows writes, by the settings of the host that they go to.
+    fn report_settings(&self, state: &ServerState) {
+        *self.status.unsafe_setting.lock() = state.unsafe_setting(self.connector.config.durability);
     }
 
     /// Logs the warnings that the host did not have `before`.
@@ -260,6 +267,9 @@ impl PrimaryMonitor {
             ));
         }
         if let Some(fault) = state.fault(self.connector.config.durability) {
+            if self.watched.is_none() {
+                self.report_settings(state);
+            }
             return Err(Failure::Temporary(fault.to_owned()));
         }
         if found == 0 && self.has_connected && !std::mem::replace(&mut self.is_emptied, true) {

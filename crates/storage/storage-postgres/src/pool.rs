@@ -201,6 +201,10 @@ impl ConnectionPool {
                 ));
             }
         };
+        let unsafe_setting = *self.status().unsafe_setting.lock();
+        if let Some(setting) = unsafe_setting.filter(|_| statement.is_write()) {
+            return Err(Failure::Temporary(setting.to_owned()));
+        }
         let result = lent.connection.run(statement, is_retry).await;
         if matches!(result, Err(Failure::ConnectionLost(_))) {
             drop(Object::take(lent.connection));

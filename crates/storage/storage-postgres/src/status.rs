@@ -25,6 +25,8 @@ const LOG_INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_sec
 pub(crate) struct PrimaryStatus {
     pub(crate) primary: Mutex<Option<Primary>>,
     pub(crate) fault: Mutex<Option<String>>,
+    /// The fault, if its cause is a setting of the server. Writes are refused meanwhile.
+    pub(crate) unsafe_setting: Mutex<Option<&'static str>>,
     pub(crate) check_requested: Notify,
     stalls: Mutex<Stalls>,
     refusals: Mutex<Option<Refusals>>,

@@ -185,6 +185,12 @@ impl PostgresStore {
         fault.map_or(Ok(()), |fault| Err(StoreError::Unavailable(fault)))
     }
 
+    /// The setting or missing right for which writes are refused, and its remedy.
+    pub fn unsafe_setting(&self) -> Option<String> {
+        let setting = *self.status.unsafe_setting.lock();
+        setting.map(str::to_owned)
+    }
+
     /// Whether the server is a standby that does not follow a primary, so that its data may be of any age: it receives
     /// nothing, or its replay is paused or over ten minutes behind.
     ///

@@ -47,7 +47,7 @@ impl BenchRedis {
             "--save",
             "",
         ]);
-        command.args(["--appendonly", "yes", "--appendfsync", "everysec"]);
+        command.args(["--appendonly", "yes", "--appendfsync", "always"]);
         command.arg("--dir").arg(directory.path());
         command.args(["--repl-diskless-sync-delay", "0"]);
         if let Some(primary) = of {

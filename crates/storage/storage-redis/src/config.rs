@@ -31,13 +31,11 @@ pub struct RedisConfig {
     pub password_file: Option<PathBuf>,
     /// File that contains the Sentinel password, if the Sentinels require one.
     pub sentinel_password_file: Option<PathBuf>,
-    /// When a write is acknowledged. `wait`: at least `replicas` replicas have it, so it survives
-    /// the loss of the primary. `waitaof`: the primary and the replicas also have it on disk (Redis
-    /// 7.2 or later, with `appendfsync always`). `waitmemory`: like `wait`, but for a Redis without
-    /// an append-only file. All data is lost if the primary restarts before a replica takes over,
-    /// because the replicas then copy the empty primary. `reply`: only the primary has it, in
-    /// memory. This is for development: if the primary is lost, so are the writes that it had not
-    /// yet saved or replicated. `waitmemory` and `reply` log a data-loss warning at every start.
+    /// When a write is acknowledged. `wait`: the primary has it on disk, and `replicas` replicas have received it.
+    /// Writes are refused unless Redis shows `appendonly yes` and `appendfsync always`. `waitaof`: those replicas have
+    /// it on disk too (Redis 7.2 or later). `waitmemory`: the replicas have received it, and the disk is not checked. A
+    /// primary that restarts before a replica takes over loses its last writes, or all data if it has no append-only
+    /// file. `reply`: only the primary has it, in memory; for development.
     pub durability: RedisDurability,
     /// Number of replicas that must have a write before it is acknowledged. Ignored with `reply`.
     pub replicas: u32,
@@ -91,10 +89,10 @@ pub enum RedisTopology {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RedisDurability {
-    /// Survives the loss of the primary: replicas have the write.
+    /// Survives the restart or loss of the primary: its disk and replicas have the write.
     #[default]
     Wait,
-    /// Also survives a power loss: the write is on disk.
+    /// Also survives the loss of the primary's disk during a power loss: the replicas' disks have the write.
     WaitAof,
     /// Survives the loss of the primary if a replica takes over before the primary restarts.
     WaitMemory,
@@ -110,6 +108,13 @@ pub struct RedisConfigError {
     pub key: &'static str,
     /// What is wrong, and what to do.
     pub what: String,
+}
+
+impl RedisDurability {
+    /// Whether the primary must have a write on disk.
+    pub(crate) fn needs_disk(self) -> bool {
+        matches!(self, Self::Wait | Self::WaitAof)
+    }
 }
 
 // === impl RedisConfig ===

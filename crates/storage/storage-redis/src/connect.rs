@@ -59,6 +59,8 @@ pub(crate) enum RedisConnectTarget {
 pub(crate) struct RedisConnector {
     config: Arc<RedisConfig>,
     scripts: Arc<LuaScripts>,
+    /// What the last health check has found unsafe in the servers' settings. Writes are refused meanwhile.
+    pub(crate) unsafe_setting: parking_lot::Mutex<Option<String>>,
 }
 
 // === impl RedisConnector ===
@@ -70,7 +72,11 @@ impl RedisConnector {
         scripts: Arc<LuaScripts>,
     ) -> Result<Self, RedisOpenError> {
         config.validate()?;
-        let dialer = Self { config, scripts };
+        let dialer = Self {
+            config,
+            scripts,
+            unsafe_setting: parking_lot::Mutex::default(),
+        };
         for key in ["password_file", SENTINEL_PASSWORD] {
             dialer.read_password(key).await?;
         }

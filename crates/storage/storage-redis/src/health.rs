@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use redis::Pipeline;
+use redis::aio::MultiplexedConnection;
 use rookery_storage::StoreError;
 use tokio::sync::Notify;
 
-use crate::config::RedisDurability;
+use crate::config::{RedisConfig, RedisDurability};
 use crate::connect::{self, RedisConnector};
 use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
@@ -61,6 +62,7 @@ impl RedisHealth {
             mut faults,
             warnings,
             bytes,
+            ..
         } = findings;
         let fault = (!faults.is_empty()).then(|| {
             faults.dedup();
@@ -132,6 +134,7 @@ pub(crate) async fn check_all(
                 let found = check_server(dialer, &server).await;
                 findings.bytes += found.bytes;
                 findings.faults.extend(found.faults);
+                findings.unsafe_settings.extend(found.unsafe_settings);
                 for warning in found.warnings {
                     if !findings.warnings.contains(&warning) {
                         findings.warnings.push(warning);
@@ -141,6 +144,7 @@ pub(crate) async fn check_all(
         }
         Err(failure) => findings.faults.push(unreachable(failure)),
     }
+    *dialer.unsafe_setting.lock() = findings.unsafe_setting();
     health.record_report(findings);
 }
 
@@ -149,7 +153,10 @@ async fn check_server(
     dialer: &RedisConnector,
     server: &RedisServerConnections,
 ) -> RedisHealthReport {
-    let findings = query_health(dialer, server).await;
+    let findings = match server.read_connection(dialer).await {
+        Ok(mut connection) => query_health(&mut connection, dialer.config()).await,
+        Err(failure) => Err(failure),
+    };
     let findings = findings.unwrap_or_else(|failure| RedisHealthReport {
         faults: vec![unreachable(failure)],
         ..RedisHealthReport::default()
@@ -161,12 +168,11 @@ async fn check_server(
     findings
 }
 
-async fn query_health(
-    dialer: &RedisConnector,
-    server: &RedisServerConnections,
+/// Checks the server at the other end of a connection.
+pub(crate) async fn query_health(
+    connection: &mut MultiplexedConnection,
+    config: &RedisConfig,
 ) -> Result<RedisHealthReport, RedisFailure> {
-    let config = dialer.config();
-    let mut connection = server.read_connection(dialer).await?;
     let mut pipe = Pipeline::new();
     pipe.cmd("INFO");
     // Send a `WAIT` or `WAITAOF` that returns at once, to check that the Redis user is allowed to run it.
@@ -178,11 +184,13 @@ async fn query_health(
         }
         RedisDurability::WaitAof => {
             pipe.cmd("WAITAOF").arg(0).arg(0).arg(1);
-            pipe.cmd("CONFIG").arg("GET").arg("appendfsync");
             Some("WAITAOF")
         }
     };
-    let mut answers = connect::send(&mut connection, &pipe).await?.into_iter();
+    if config.durability.needs_disk() {
+        pipe.cmd("CONFIG").arg("GET").arg("*appendfsync*");
+    }
+    let mut answers = connect::send(connection, &pipe).await?.into_iter();
     let info = answers.next().unwrap_or_default();
     if let Some(failure) = failure::first_error(std::slice::from_ref(&info)) {
         return Err(failure);
@@ -204,11 +212,15 @@ async fn query_health(
         (_, Some(failure)) if findings.faults.is_empty() => return Err(failure),
         _ => {}
     }
-    if config.durability == RedisDurability::WaitAof {
-        // The `appendfsync` policy stays unknown if the Redis user may not run `CONFIG GET`.
-        let policy = answers.next().and_then(|answer| reply::pairs(answer).ok());
-        let policy = policy.and_then(|policy| reply::text(policy.into_iter().next()?.1).ok());
-        findings.check_fsync_policy(policy.as_deref());
+    if let Some(answer) = answers.next() {
+        let refusal = failure::first_error(std::slice::from_ref(&answer));
+        if let Some(failure) = refusal.filter(RedisFailure::is_transient) {
+            return Err(failure);
+        }
+        let pairs = reply::pairs(answer).unwrap_or_default().into_iter();
+        let texts =
+            pairs.filter_map(|(name, value)| reply::text(name).ok().zip(reply::text(value).ok()));
+        findings.check_fsync_policy(&texts.collect());
     }
     Ok(findings)
 }

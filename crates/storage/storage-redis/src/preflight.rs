@@ -16,6 +16,8 @@ const MIN_WAITAOF_VERSION: (u32, u32) = (7, 2);
 pub(crate) struct RedisHealthReport {
     /// The reasons why the server cannot be used.
     pub(crate) faults: Vec<String>,
+    /// Those of the faults that are settings with which acknowledged writes could be lost.
+    pub(crate) unsafe_settings: Vec<String>,
     /// Warnings for the operator.
     pub(crate) warnings: Vec<String>,
     /// Memory in use, in bytes.
@@ -54,7 +56,7 @@ pub(crate) fn check_info(info: &str, config: &RedisConfig) -> RedisHealthReport 
                 .to_owned()
         });
     }
-    findings.check_eviction(fields.get("maxmemory_policy").copied());
+    findings.check_eviction(fields.get("maxmemory_policy").copied(), config.durability);
     findings.check_persistence(field("aof_enabled") == "1", config.durability);
     let appends = field("aof_enabled") == "1";
     if field("aof_last_write_status") == "err" {
@@ -87,8 +89,20 @@ pub(crate) fn check_info(info: &str, config: &RedisConfig) -> RedisHealthReport 
 // === impl RedisHealthReport ===
 
 impl RedisHealthReport {
+    /// Why writes must be refused, and what to do.
+    pub(crate) fn unsafe_setting(&self) -> Option<String> {
+        let mut settings = self.unsafe_settings.clone();
+        settings.dedup();
+        (!settings.is_empty()).then(|| settings.join("; "))
+    }
+
     fn add_fault(&mut self, text: String) {
         self.faults.push(text);
+    }
+
+    fn add_unsafe_setting(&mut self, text: String) {
+        self.unsafe_settings.push(text.clone());
+        self.add_fault(text);
     }
 
     fn check_version(&mut self, version: &str, durability: RedisDurability) {
@@ -111,32 +125,38 @@ impl RedisHealthReport {
         }
     }
 
-    /// Checks Redis's `appendfsync` setting, which must be `always` for the durability mode `waitaof`. With `everysec`,
-    /// each write waits up to a second for the disk; some Redis versions do not wait for the disk at all.
-    pub(crate) fn check_fsync_policy(&mut self, policy: Option<&str>) {
-        let needs = "store.redis.durability = \"waitaof\" needs appendfsync always";
-        match policy {
-            Some("always") => {}
-            Some(policy) => self.add_fault(format!(
-                "Redis appendfsync is \"{policy}\", and {needs}; set it on the primary and its replicas, or choose \"wait\""
-            )),
-            None => self.warnings.push(format!(
-                "{needs}, but the setting cannot be read; allow its user +config|get"
-            )),
-        }
+    /// Checks that Redis syncs each write before it replies; `settings` is empty if it hides them. Otherwise a primary
+    /// can restart without its last writes, even after a mere crash of the process, and its replicas then discard them.
+    pub(crate) fn check_fsync_policy(&mut self, settings: &HashMap<String, String>) {
+        let setting = |name| settings.get(name).map(String::as_str);
+        let fault = match (setting("appendfsync"), setting("no-appendfsync-on-rewrite")) {
+            (Some("always"), Some("yes")) => {
+                "Redis has no-appendfsync-on-rewrite on; turn it off on the primary and its replicas"
+            }
+            (Some("always"), _) => return,
+            (Some(policy), _) => &format!(
+                "Redis appendfsync is \"{policy}\"; set it on the primary and its replicas"
+            ),
+            (None, _) => "Redis does not show the setting; allow its user +config|get",
+        };
+        self.add_unsafe_setting(format!(
+            "store.redis.durability needs appendfsync always, but {fault}, or choose \"waitmemory\" to accept that a \
+             restart of the primary loses acknowledged messages"
+        ));
     }
 
     /// Checks the eviction policy. Some managed services do not report it.
-    fn check_eviction(&mut self, policy: Option<&str>) {
+    fn check_eviction(&mut self, policy: Option<&str>, durability: RedisDurability) {
+        let unknown = "Redis does not report maxmemory-policy and may evict keys; make sure that its policy is noeviction";
         match policy {
             Some("noeviction") => {}
-            Some(policy) => self.add_fault(format!(
+            Some(policy) => self.add_unsafe_setting(format!(
                 "Redis evicts keys when its memory is full (maxmemory-policy is \"{policy}\"); set maxmemory-policy noeviction"
             )),
-            None => self.warnings.push(
-                "Redis does not report maxmemory-policy and may evict keys; make sure that its policy is noeviction"
-                    .to_owned(),
-            ),
+            None if durability.needs_disk() => self.add_unsafe_setting(format!(
+                "{unknown}, and choose store.redis.durability = \"waitmemory\""
+            )),
+            None => self.warnings.push(unknown.to_owned()),
         }
     }
 
@@ -168,7 +188,7 @@ impl RedisHealthReport {
     fn check_persistence(&mut self, appends: bool, durability: RedisDurability) {
         match (appends, durability) {
             (true, RedisDurability::Wait | RedisDurability::WaitAof | RedisDurability::WaitMemory) => {}
-            (false, RedisDurability::Wait | RedisDurability::WaitAof) => self.add_fault(
+            (false, RedisDurability::Wait | RedisDurability::WaitAof) => self.add_unsafe_setting(
                 "Redis has no append-only file: a primary that restarts is empty, and its replicas follow it; set \
                  appendonly yes, or choose store.redis.durability = \"waitmemory\" for a service that has no such file"
                     .to_owned(),
@@ -246,15 +266,20 @@ mod tests {
     }
 
     #[test]
-    fn waitaof_needs_appendfsync_always() {
-        let report = |policy| {
+    fn only_a_verified_sync_of_each_write_is_safe() {
+        let report = |settings: &[(&str, &str)]| {
             let mut findings = RedisHealthReport::default();
-            findings.check_fsync_policy(policy);
-            findings
+            let settings = settings
+                .iter()
+                .map(|(name, value)| (name.to_string(), value.to_string()));
+            findings.check_fsync_policy(&settings.collect());
+            findings.unsafe_settings.concat()
         };
-        assert_eq!(report(Some("always")), RedisHealthReport::default());
-        assert!(report(Some("everysec")).faults[0].contains("needs appendfsync always"));
-        assert!(report(None).warnings[0].contains("allow its user +config|get"));
+        let always = ("appendfsync", "always");
+        assert_eq!(report(&[always]), "");
+        assert!(report(&[("appendfsync", "everysec")]).contains("is \"everysec\""));
+        assert!(report(&[always, ("no-appendfsync-on-rewrite", "yes")]).contains("turn it off"));
+        assert!(report(&[]).contains("allow its user +config|get"));
     }
 
     #[test]
@@ -317,7 +342,9 @@ mod tests {
                          connected_slaves:0\r\ncluster_enabled:0\r\n";
 
     #[test]
-    fn an_unknown_eviction_policy_is_only_a_warning() {
+    fn an_unknown_eviction_policy_needs_a_weaker_durability() {
+        let hidden = HEALTHY_INFO.replace("maxmemory_policy", "other");
+        assert!(faults(&hidden, |_| {})[0].contains("\"waitmemory\""));
         let config = RedisConfig {
             durability: RedisDurability::Reply,
             ..RedisConfig::default()

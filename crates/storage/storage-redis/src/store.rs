@@ -75,6 +75,11 @@ impl RedisStore {
         self.health.check()
     }
 
+    /// The servers' settings for which writes are refused, and their remedy.
+    pub fn unsafe_setting(&self) -> Option<String> {
+        self.dispatcher.dialer.unsafe_setting.lock().clone()
+    }
+
     /// Rejects further work and drains the queues, for at most the retry timeout. Idempotent.
     pub async fn close(&self) {
         self.dispatcher.routes.close();

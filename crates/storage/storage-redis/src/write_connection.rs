@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::connect::{self, RedisConnectTarget, RedisConnector};
 use crate::failure::{self, RedisFailure};
+use crate::health;
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{self, FairWriteQueue};
 use crate::reads::ReadConnection;
@@ -142,7 +143,12 @@ impl WriteConnection {
 
     /// Sends the pipeline once, and waits for the replicas to acknowledge it.
     async fn attempt(&mut self, pipe: &Pipeline) -> CommandReplies {
-        let mut connection = match self.connection.take() {
+        let connection = self.connection.take();
+        let unsafe_setting = self.dialer.unsafe_setting.lock().clone();
+        if let Some(setting) = unsafe_setting {
+            return Err(RedisFailure::Temporary(setting));
+        }
+        let mut connection = match connection {
             Some(connection) => connection,
             None => self.dial().await?,
         };
@@ -189,13 +195,20 @@ impl WriteConnection {
                 .of(RedisBackendLabel::Redis)
                 .increment();
         }
-        let connection = self.dialer.dial(&self.target).await.inspect_err(
+        let mut connection = self.dialer.dial(&self.target).await.inspect_err(
             |failure| tracing::debug!(?failure, target = ?self.target, "cannot open the Redis write connection"),
         )?;
         self.connected = true;
         // After a failover this connection goes to a new primary. Reconnect the read connection too, or reads could
         // stay on the old primary and miss the new writes.
         self.reads.request_reconnect();
+        // A promoted or restarted server may have other settings than the last health check saw.
+        if self.dialer.config().durability.needs_disk() {
+            let report = health::query_health(&mut connection, self.dialer.config()).await?;
+            if let Some(setting) = report.unsafe_setting() {
+                return Err(RedisFailure::Temporary(setting));
+            }
+        }
         Ok(connection)
     }
 

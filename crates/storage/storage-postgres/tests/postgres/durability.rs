@@ -21,11 +21,6 @@ use crate::fixture::{
 };
 
 const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-/// A role that sees the standbys' positions is protected in another way than one that does not.
-const RIGHTS: [&str; 2] = [
-    "GRANT pg_monitor TO rookery",
-    "REVOKE pg_monitor FROM rookery",
-];
 
 /// A primary, its standby, and a store that lists the standby first.
 async fn replicated() -> (Postgres, Postgres, Arc<PostgresStore>) {
@@ -80,9 +75,36 @@ async fn without_a_standby_writes_are_refused_and_reads_continue() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn a_stalled_commit_is_a_fault_and_is_not_acknowledged_when_the_standby_is_unlisted() {
-    for rights in RIGHTS {
-        unlist_the_standby_during_a_commit(rights).await;
-    }
+    unlist_the_standby_during_a_commit().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_role_that_cannot_see_the_standbys_gets_no_write_acknowledged() {
+    let primary = Postgres::start().unwrap();
+    let _standby = primary.add_synchronous_standby().unwrap();
+    let with = |durability| PostgresConfig {
+        durability,
+        ..impatient(config(&primary))
+    };
+    let running = open(&with(PostgresDurability::Failover)).await;
+    primary.sql("REVOKE pg_monitor FROM rookery").unwrap();
+    // Even before the health check has noticed.
+    running.claim("at once", "value").await.unwrap_err();
+    let starting = open(&with(PostgresDurability::Failover)).await;
+    assert!(
+        starting
+            .unsafe_setting()
+            .unwrap()
+            .contains("GRANT pg_monitor")
+    );
+    starting.claim("name", "value").await.unwrap_err();
+    assert_eq!(starting.claimed("name").await, Ok(None));
+    let trusting = open(&with(PostgresDurability::Service)).await;
+    trusting.claim("chosen", "value").await.unwrap();
+    primary.sql("GRANT pg_monitor TO rookery").unwrap();
+    until_healthy(&starting).await;
+    assert_eq!(starting.unsafe_setting(), None);
 }
 
 /// PostgreSQL makes commits wait only once its checkpointer has loaded the setting, which a long checkpoint delays.
@@ -135,9 +157,8 @@ async fn a_commit_that_did_not_wait_is_acknowledged_only_when_the_named_standbys
     }
 }
 
-async fn unlist_the_standby_during_a_commit(rights: &str) {
+async fn unlist_the_standby_during_a_commit() {
     let (primary, standby, store) = replicated().await;
-    primary.sql(rights).unwrap();
     store.append(vec![message(&romeo(), START)]).await.unwrap();
     standby.signal("STOP").unwrap();
     let (row, writer) = (message(&romeo(), START + 1), Arc::clone(&store));
@@ -168,14 +189,7 @@ async fn unlist_the_standby_during_a_commit(rights: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn the_retry_of_a_cancelled_commit_waits_for_the_standby_too() {
-    for rights in RIGHTS {
-        Box::pin(cancel_waiting_commits(rights)).await;
-    }
-}
-
-async fn cancel_waiting_commits(rights: &str) {
     let (primary, standby, store) = replicated().await;
-    primary.sql(rights).unwrap();
     store.append(vec![message(&romeo(), START)]).await.unwrap();
     // Neither setting may weaken the store's commits.
     primary.set("synchronous_commit", "off").unwrap();
@@ -214,9 +228,8 @@ async fn cancel_waiting_commits(rights: &str) {
 }
 
 /// Appends messages while the primary gets `signal` and the standby takes over.
-async fn survives_failover(signal: &str, rights: &str) {
+async fn survives_failover(signal: &str) {
     let (primary, standby, store) = replicated().await;
-    primary.sql(rights).unwrap();
     let writer = Arc::clone(&store);
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let load = tokio::spawn(async move {
@@ -238,7 +251,6 @@ async fn survives_failover(signal: &str, rights: &str) {
     primary.signal(signal).unwrap();
     standby.promote().unwrap();
     let _next_standby = standby.add_synchronous_standby().unwrap();
-    standby.sql(rights).unwrap();
     stop.send(()).unwrap();
     let acknowledged = load.await.unwrap();
     assert_eq!(archived(&*store, &romeo()).await, acknowledged);
@@ -249,15 +261,11 @@ async fn survives_failover(signal: &str, rights: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn no_message_is_lost_or_repeated_when_the_primary_is_killed() {
-    for rights in RIGHTS {
-        survives_failover("KILL", rights).await;
-    }
+    survives_failover("KILL").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn no_message_is_lost_or_repeated_when_the_primary_freezes() {
-    for rights in RIGHTS {
-        survives_failover("STOP", rights).await;
-    }
+    survives_failover("STOP").await;
 }

@@ -148,7 +148,6 @@ async fn settings_that_change_how_sql_is_read_change_no_result() {
             .sql(&format!("ALTER ROLE rookery SET {setting}"))
             .unwrap();
     }
-    server.sql("REVOKE pg_monitor FROM rookery").unwrap();
     let store = open(&PostgresConfig {
         durability: PostgresDurability::Failover,
         ..config(&server)

@@ -41,7 +41,6 @@ fn primary_with_slot_and_directory() -> Postgres {
 async fn only_a_standby_confirms_a_commit() {
     let primary = primary_with_slot_and_directory();
     let mut standby = primary.add_synchronous_standby().unwrap();
-    primary.sql("REVOKE pg_monitor FROM rookery").unwrap();
     primary
         .set("synchronous_standby_names", "ANY 1 (*)")
         .unwrap();
@@ -52,7 +51,7 @@ async fn only_a_standby_confirms_a_commit() {
     let (store, hasty) = (open(&patient).await, open(&impatient(patient)).await);
     store.claim("standby", "value").await.unwrap();
 
-    // Without pg_monitor, the role cannot see who has confirmed.
+    standby.stop();
     let logical = ["--slot=slot", "--start", "--file=-"];
     let subscriber = receiver(&primary, "pg_recvlogical", &logical);
     until_fault(&hasty, "is not a standby").await;
@@ -64,6 +63,7 @@ async fn only_a_standby_confirms_a_commit() {
         &["--synchronous", "--directory=wal"],
     );
     until_fault(&hasty, "\"pg_receivewal\" confirm").await;
+    standby.restart().unwrap();
     primary
         .set(
             "synchronous_standby_names",
@@ -121,14 +121,13 @@ async fn a_session_notices_each_change_of_the_receivers_at_once() {
     }
 }
 
-/// With `pg_monitor`, an archiver's name does not matter.
+/// An archiver's name does not matter.
 async fn wait_for_the_standby_itself(
     primary: &Postgres,
     standby: &mut Postgres,
     store: &rookery_storage_postgres::PostgresStore,
     hasty: &rookery_storage_postgres::PostgresStore,
 ) {
-    primary.sql("GRANT pg_monitor TO rookery").unwrap();
     primary
         .set("synchronous_standby_names", "ANY 1 (*)")
         .unwrap();

@@ -5,15 +5,12 @@ use rookery_storage_redis::{RedisConfig, RedisDurability};
 use rookery_testkit::program;
 
 use crate::messages::{account, append, message, owed};
-use crate::servers::{RedisFixture, RedisProcess};
-
-const SYNCED: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+use crate::servers::{RedisFixture, RedisProcess, SYNCED};
 
 /// A primary and a replica, and a store that waits for both to sync to disk.
 async fn pair() -> RedisFixture {
     let primary = RedisProcess::start_program(&program("valkey-server").unwrap(), &SYNCED);
     let replica = RedisProcess::replica_of(&primary).await;
-    replica.ask("CONFIG SET appendfsync always");
     let config = RedisConfig {
         urls: vec![primary.url()],
         durability: RedisDurability::WaitAof,

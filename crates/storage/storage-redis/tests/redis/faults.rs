@@ -49,7 +49,7 @@ fn metric(fixture: &RedisFixture, name: &str) -> u64 {
 #[ignore = "cluster tier"]
 async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
     // With `everysec`, Redis replies before it writes its file while a sync is running, so a kill may lose that write.
-    let server = RedisProcess::durable(&["--appendfsync", "always"]);
+    let server = RedisProcess::durable(&[]);
     let config = RedisConfig {
         urls: vec![server.url()],
         durability: RedisDurability::Reply,

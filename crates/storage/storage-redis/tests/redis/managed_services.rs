@@ -52,6 +52,50 @@ async fn a_server_without_role_and_wait_supports_only_reply_durability() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
+async fn the_default_durability_writes_nothing_unless_it_sees_that_each_write_is_synced() {
+    let romeo = account("romeo@montague.example");
+    for (arguments, remedy) in [
+        (
+            &["--appendfsync", "everysec"][..],
+            "needs appendfsync always",
+        ),
+        (&["--no-appendfsync-on-rewrite", "yes"], "turn it off"),
+        (&["--rename-command", "CONFIG", ""], "+config|get"),
+    ] {
+        let server = RedisProcess::durable(arguments);
+        let _replica = RedisProcess::replica_of(&server).await;
+        let mut strict = open(server, RedisDurability::default()).await;
+        assert!(strict.unsafe_setting().unwrap().contains(remedy));
+        append(&*strict.store, message(&romeo, 1))
+            .await
+            .unwrap_err();
+        assert_eq!(strict.servers[0].ask("DBSIZE"), Value::Int(0));
+        let chosen = open(strict.servers.remove(0), RedisDurability::WaitMemory).await;
+        append(&*chosen.store, message(&romeo, 1)).await.unwrap();
+    }
+}
+
+/// As after a failover to a replica with other settings, before the next health check.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_new_write_connection_checks_its_server() {
+    let server = RedisProcess::durable(&[]);
+    let _replica = RedisProcess::replica_of(&server).await;
+    let (fixture, romeo) = (
+        open(server, RedisDurability::default()).await,
+        account("romeo@montague.example"),
+    );
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+    fixture.servers[0].ask("CONFIG SET appendfsync everysec");
+    fixture.servers[0].ask("CLIENT KILL TYPE normal");
+    let refused = append(&*fixture.store, message(&romeo, 2))
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("appendfsync"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn waitmemory_accepts_replica_confirmation_without_aof() {
     let server = RedisProcess::start(&[]);
     let mut replica = RedisProcess::replica_of(&server).await;

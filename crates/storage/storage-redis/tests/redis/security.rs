@@ -20,7 +20,7 @@ use crate::servers::{RedisFixture, RedisProcess, free_port};
 
 /// The minimal ACL for the store's user.
 const MINIMAL_ACL: &str = "ACL SETUSER rookery on >swordfish ~rookery:* resetchannels -@all +@read +@write +@scripting \
-                      +@connection +@transaction -@dangerous +info +wait +select +asking";
+                      +@connection +@transaction -@dangerous +info +wait +select +asking +config|get";
 
 fn config(url: String, directory: &TempDir, password: &str) -> RedisConfig {
     let file = directory.path().join("password");
@@ -44,10 +44,12 @@ async fn the_minimal_acl_is_sufficient() {
     // Also test the rights that Redis 6.2 would grant: there, `@connection` lacks `WAIT`, `SELECT` and `ASKING`.
     let former = MINIMAL_ACL.replace("+@connection", "+@connection -wait -select -asking");
     for rights in [MINIMAL_ACL, &former] {
-        let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
+        let (server, directory) = (RedisProcess::durable(&[]), tempfile::tempdir().unwrap());
+        let _replica = RedisProcess::replica_of(&server).await;
         allow(&server, rights);
         let config = RedisConfig {
             database: 1,
+            durability: RedisDurability::Wait,
             ..config(server.url(), &directory, "swordfish")
         };
         let fixture = RedisFixture::open(&config, vec![server]).await;

@@ -18,6 +18,9 @@ use tokio::time::Instant;
 /// Timeout for a server to reach an expected state.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The arguments that the default durability demands.
+pub(crate) const SYNCED: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+
 /// A Redis or Sentinel process.
 pub(crate) struct RedisProcess {
     program: PathBuf,
@@ -80,9 +83,9 @@ impl RedisProcess {
         server
     }
 
-    /// Starts a server that keeps an append-only file.
+    /// Starts a server that syncs each write to an append-only file.
     pub(crate) fn durable(arguments: &[&str]) -> Self {
-        Self::start(&[&["--appendonly", "yes"], arguments].concat())
+        Self::start(&[&SYNCED, arguments].concat())
     }
 
     /// Starts a replica of `primary`.
@@ -90,7 +93,7 @@ impl RedisProcess {
         let port = primary.port.to_string();
         let replica = Self::start_program(
             &primary.program,
-            &["--appendonly", "yes", "--replicaof", "127.0.0.1", &port],
+            &[&SYNCED[..], &["--replicaof", "127.0.0.1", &port]].concat(),
         );
         primary
             .until("INFO", |info| info.contains("state=online"))
