@@ -22,6 +22,7 @@ use crate::accounts::{count, local};
 use crate::failure::EmbeddedStoreError;
 use crate::log::MessageLogExporter;
 use crate::open::{self, EmbeddedOpenError};
+use crate::parts::StoreParts;
 use crate::roster;
 use crate::schema::{self, DetectedSchema};
 use crate::store::EmbeddedStore;
@@ -62,6 +63,7 @@ impl EmbeddedBackupSource {
     /// # Errors
     /// If the files are missing, have another version, or cannot be read.
     pub fn open(store: &Path, messages: &Path) -> Result<Self, BackupSourceError> {
+        StoreParts::new(store, messages).check()?;
         if !store.exists() {
             return Err(BackupSourceError::Missing(store.to_owned()));
         }

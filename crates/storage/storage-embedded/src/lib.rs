@@ -5,6 +5,7 @@
 //!   the sync; `readers.rs` reads the last committed state concurrently;
 //! * `accounts.rs`, `roster.rs` and `data.rs` implement the storage traits;
 //! * `log` is the message log, which has its own files; `legacy_messages.rs` migrates old offline messages into it;
+//! * `parts.rs` notices that files were lost; `wal.rs` erases deleted data from SQLite's write-ahead logs;
 //! * `backup.rs` exports and imports;
 //! * `failure.rs` maps SQLite errors to `StoreError`.
 //!
@@ -19,11 +20,13 @@ mod legacy_messages;
 mod lock;
 mod log;
 mod open;
+mod parts;
 mod queue;
 mod readers;
 mod roster;
 mod schema;
 mod store;
+mod wal;
 mod writer;
 
 pub use backup::{BackupSourceError, EmbeddedBackupSource};
@@ -34,4 +37,5 @@ pub use log::{
     UnreadableLogRange, UnreadableMessage, check_log, repair_log,
 };
 pub use open::EmbeddedOpenError;
+pub use parts::StoreParts;
 pub use store::{EmbeddedBackendLabel, EmbeddedStore};

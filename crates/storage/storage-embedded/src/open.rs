@@ -76,6 +76,23 @@ pub enum EmbeddedOpenError {
         /// The first problem that the integrity check found.
         finding: String,
     },
+    /// A part of the store is missing, or older than the others.
+    #[error(
+        "the store has lost data: {} {what}; put it back or mount its volume, or move data_dir away and restore a backup; to accept the loss, run `rookery store adopt`",
+        path.display()
+    )]
+    PartLost {
+        /// Path of the file or directory.
+        path: PathBuf,
+        /// What is wrong with it, such as "is missing".
+        what: &'static str,
+    },
+    /// The loss of the database cannot be accepted, because new accounts would inherit the archives of their names.
+    #[error(
+        "the messages in {} belong to a database that is lost: restore a backup, or move that directory away to start without any data",
+        .0.display()
+    )]
+    OrphanedMessages(PathBuf),
     /// A newer server version wrote the store.
     #[error(
         "the store {} has schema version {found}, and this rookery knows versions up to {known}: run the newer rookery that last used it, or restore a backup from before the upgrade",

@@ -17,6 +17,7 @@ use crate::failure::EmbeddedStoreError;
 use crate::open::{self, EmbeddedOpenError};
 use crate::queue::{BlockingJobQueue, JobSubmitError};
 use crate::readers::{self, SqliteReadJob, SqliteReader};
+use crate::wal::WalTruncation;
 use crate::writer::{self, EmbeddedStoreHealth, SqliteWriteJob, SqliteWriter};
 
 label! {
@@ -76,6 +77,7 @@ impl EmbeddedStore {
             batch: config.batch.get(),
             health: Arc::clone(&health),
             files: [path.to_owned(), wal_path(path)],
+            wal: WalTruncation::default(),
             lock,
         };
         let waiting_reads = waiting(StoreQueueKind::Readers);

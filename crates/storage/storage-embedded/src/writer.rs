@@ -12,10 +12,12 @@ use tokio::sync::oneshot;
 
 use crate::failure::EmbeddedStoreError;
 use crate::lock::StoreLock;
+use crate::parts;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 use crate::store::EmbeddedBackendLabel;
+use crate::wal::WalTruncation;
 
-/// After a failed write, how often an idle writer tests whether the store works again.
+/// How often an idle writer wakes up. After a failed write, it then tests whether the store works again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Size of the test write that checks whether a failed store works again. The test is as large as an ordinary write, so
 /// that it cannot succeed while ordinary writes still fail.
@@ -53,6 +55,7 @@ pub(crate) struct SqliteWriter {
     pub(crate) batch: usize,
     pub(crate) health: Arc<EmbeddedStoreHealth>,
     pub(crate) files: [PathBuf; 2],
+    pub(crate) wal: WalTruncation,
     pub(crate) lock: StoreLock,
 }
 
@@ -104,12 +107,11 @@ impl SqliteWriter {
     /// Waits for the next write job. After a failed write, periodically tests whether the store works again.
     fn next(&mut self) -> Option<Box<dyn SqliteWriteJob>> {
         loop {
-            if self.health.check().is_ok() {
-                return self.jobs.next();
-            }
+            self.wal.run_if_due(&self.connection);
             match self.jobs.next_within(PROBE_INTERVAL) {
                 JobWaitOutcome::Job(job) => return Some(job),
                 JobWaitOutcome::Closed => return None,
+                JobWaitOutcome::TimedOut if self.health.check().is_ok() => {}
                 JobWaitOutcome::TimedOut => self.probe(),
             }
         }
@@ -181,8 +183,12 @@ fn attempt(
     writes: &mut [Box<dyn SqliteWriteJob>],
 ) -> Result<(), EmbeddedStoreError> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let changes = transaction.total_changes();
     for write in writes {
         write.attempt(&transaction)?;
+    }
+    if transaction.total_changes() != changes {
+        parts::count_commit(&transaction)?;
     }
     Ok(transaction.commit()?)
 }

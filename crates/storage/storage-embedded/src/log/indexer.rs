@@ -1,4 +1,4 @@
-//! Indexer thread: applies new records to the index, erases deleted message logs and compacts segments.
+//! Indexer thread: applies new records to the index, erases obsolete records and compacts segments.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use super::compaction::{self, CompactionReplyReceiver};
 use super::erasing;
 use super::failure;
-use super::frame::RecordPosition;
 use super::index::{self, IndexFileCopyStatus, IndexThrottle, IndexUpdater};
 use super::journal::{JournalPosition, PendingSegmentSync, SegmentFiles};
 use super::metrics::{MessageLogMetrics, MessageLogPartLabel};
@@ -20,6 +19,7 @@ use super::pace::IndexerPacer;
 use super::unindexed::{IndexerWorkBatch, UnindexedChanges};
 use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
+use crate::wal::WalTruncation;
 
 /// State of the indexer thread, which exits after all other threads of the message log. The lock file is the last
 /// field, so that it is released last: fields drop in declaration order.
@@ -38,7 +38,7 @@ pub(crate) struct MessageLogIndexer {
     pub(crate) lock: StoreLock,
 }
 
-/// Progress of erasure and compaction.
+/// Progress of compaction.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
@@ -46,8 +46,7 @@ pub(crate) struct SegmentCleanupState {
     /// Channels on which the log writer confirms that it has copied a segment's "log opened" and "log erased" events to
     /// the end of the log, by segment number. A segment may be removed only after these confirmations.
     carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
-    /// The log position up to which the index is known to survive a power loss.
-    durable: Option<RecordPosition>,
+    wal: WalTruncation,
 }
 
 /// Marks the indexer as stopped on drop, including after a panic.
@@ -139,9 +138,13 @@ impl MessageLogIndexer {
 
     /// Runs one step of erasure and one of compaction. Failures are retried at the next interval.
     fn clean_up(&mut self) {
-        let durable = &mut self.cleanup.durable;
-        let erased = erasing::step(&mut self.connection, &self.segments, durable);
-        for done in [erased, self.reclaim_segments()] {
+        self.cleanup.wal.run_if_due(&self.connection);
+        // Segments go first, because their records then need no erasure.
+        for done in [
+            self.reclaim_segments(),
+            erasing::sweep(&mut self.connection, &self.segments),
+            erasing::step(&mut self.connection, &self.segments),
+        ] {
             if let Err(error) = done {
                 tracing::warn!(%error, "cannot erase deleted messages or reclaim disk space in the message log; will retry");
             }

@@ -8,7 +8,8 @@
 //!   `compaction.rs` and `erasing.rs`.
 //! * `view.rs` is a snapshot of one account's log: the index plus `overlay.rs`. `reading.rs` serves reads from that
 //!   snapshot and the segments.
-//! * `recover.rs` replays the log into the index at startup. `repair` removes damaged records.
+//! * `recover.rs` replays the log into the index at startup. `repair` removes damaged records. `extent.rs` finds
+//!   lost segments.
 //! * `backup.rs` exports and imports rows.
 
 mod backup;
@@ -18,6 +19,7 @@ mod config;
 mod disk;
 mod entry;
 mod erasing;
+mod extent;
 mod failure;
 mod filler;
 mod frame;
@@ -51,6 +53,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use backup::MessageLogExporter;
 pub use config::{MessageLogConfig, MessageLogConfigError};
+pub(crate) use extent::{LogExtent, started_segments};
 pub use repair::{
     MessageLogCheckReport, UnreadableLogRange, UnreadableMessage, check_log, repair_log,
 };
@@ -224,6 +227,19 @@ impl EmbeddedMessageLog {
             .await
             .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
+}
+
+/// Brings the index of a closed message log up to date, or creates an empty log in the existing directory `path`.
+pub(crate) fn recover_or_create(path: &Path) -> Result<(), EmbeddedOpenError> {
+    let segments = SegmentFiles::new(Arc::new(FileSystemDirectory::new(path.to_owned())));
+    let (file, size) = (
+        path.join(INDEX_FILE_NAME),
+        MessageLogConfig::default().segment_bytes,
+    );
+    let recovered = recover::recover(&file, &segments, size.get());
+    recovered
+        .map(drop)
+        .map_err(|error| error.into_open_error(&file))
 }
 
 /// Starts the reader threads and returns their queue.

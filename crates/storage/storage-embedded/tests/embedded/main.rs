@@ -4,9 +4,11 @@
 
 mod backup;
 mod earlier;
+mod erasure;
 mod faults;
 mod log_model;
 mod message_log;
 mod open;
+mod parts;
 mod starts;
 mod suite;

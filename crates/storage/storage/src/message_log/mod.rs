@@ -232,7 +232,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError>;
 
     /// Replaces the payload of an archived or undelivered message, for example with a tombstone. Returns whether the
-    /// message exists. The old bytes remain on disk until their space is reclaimed.
+    /// message exists. When the old bytes leave the disk depends on the store.
     async fn replace(
         &self,
         account: &BareJid,

@@ -11,7 +11,7 @@ use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
 use super::rows::{IndexRowChange, IndexRowWriter, JidHashes, NewIndexRow};
-use super::{checkpoint, signed, split_jid};
+use super::{checkpoint, obsolete, signed, split_jid};
 use crate::log::entry::{MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent};
 use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
@@ -206,6 +206,11 @@ impl IndexUpdater {
         place: RecordPosition,
         message: &MessageStoredEvent,
     ) -> rusqlite::Result<()> {
+        if let Some(from) = message.supersedes {
+            obsolete::push(connection, from.into())?;
+            // The copy itself is needless if retention has removed its row meanwhile.
+            obsolete::push(connection, place)?;
+        }
         for row in &message.rows {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);

@@ -7,6 +7,7 @@ mod apply;
 mod copy_check;
 mod export;
 mod lost;
+pub(crate) mod obsolete;
 mod query;
 mod rows;
 mod trim;
@@ -34,8 +35,7 @@ pub(crate) use query::{
     ArchiveIndexQuery, IndexedAccount, MessageIndexEntry, accounts, by_foreign_id,
 };
 pub(crate) use trim::{
-    IndexRowsToErase, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments,
-    trim, unarchive,
+    delete_erased_rows, delete_segment_counts, reclaimable_segments, trim, unarchive,
 };
 
 /// SQLite application id of the index: "RLog" in ASCII.
@@ -90,6 +90,8 @@ pub(crate) fn open(path: &Path) -> Result<Connection, EmbeddedOpenError> {
     set_up(&connection).map_err(failed("setting it up"))?;
     let foreign_ids = connection.execute_batch(include_str!("foreign_ids.sql"));
     foreign_ids.map_err(failed("creating its table of foreign ids"))?;
+    let obsolete = connection.execute_batch(include_str!("obsolete.sql"));
+    obsolete.map_err(failed("creating its table of obsolete records"))?;
     Ok(connection)
 }
 
@@ -108,6 +110,7 @@ fn set_up(connection: &Connection) -> rusqlite::Result<()> {
     connection.pragma_update(None, "synchronous", "NORMAL")?;
     connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
     connection.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;
+    connection.pragma_update(None, "secure_delete", true)?;
     connection.pragma_update(None, "temp_store", "MEMORY")
 }
 

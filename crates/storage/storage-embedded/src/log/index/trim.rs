@@ -1,27 +1,16 @@
 //! Removal from the index: expired and surplus messages, erased message logs, and unreferenced segments.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use rookery_storage::message_log::{MessageRetention, RetentionOutcome, StoredMessageId};
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 use super::query::IndexedAccount;
-use super::rows;
-use super::signed;
+use super::{obsolete, rows, signed};
 use crate::log::frame::RecordPosition;
 
 /// A segment is compacted when less than 1/`COMPACTION_RATIO` of its messages are still needed.
 const COMPACTION_RATIO: i64 = 4;
-
-/// A batch of index rows that belong to erased message logs and are still to be deleted.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct IndexRowsToErase {
-    /// For each erased account, its SQL id and a cutoff: all its index rows whose message id sorts below the cutoff are
-    /// deleted.
-    ends: Vec<(i64, i64)>,
-    /// Positions of the erased messages' records.
-    pub(crate) places: Vec<RecordPosition>,
-}
 
 /// Segments whose space can be reclaimed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,10 +58,17 @@ fn clear_archived(
 ) -> rusqlite::Result<usize> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let (number, mut removed) = (IndexedAccount::read(&transaction, account)?.number, 0);
-    let sql = "UPDATE rows SET archived = 0 WHERE account = ?1 AND ord = ?2 AND salt = ?3 AND archived = 1";
+    let sql = "UPDATE rows SET archived = 0 WHERE account = ?1 AND ord = ?2 AND salt = ?3 AND archived = 1
+        RETURNING segment, offset";
     for id in ids {
         let row = (number, signed(id.order()), id.salt().cast_signed());
-        removed += transaction.prepare_cached(sql)?.execute(row)?;
+        let found = transaction
+            .prepare_cached(sql)?
+            .query_row(row, |row| row.try_into());
+        if let Some((segment, offset)) = found.optional()? {
+            obsolete::push(&transaction, RecordPosition { segment, offset })?;
+            removed += 1;
+        }
     }
     transaction.commit()?;
     Ok(removed)
@@ -211,7 +207,7 @@ fn delete_rows(
     which: RetentionRowFilter,
     range: AccountRowRange,
     limit: i64,
-) -> rusqlite::Result<()> {
+) -> rusqlite::Result<i64> {
     let rows = which.rows();
     let sql = format!(
         "DELETE FROM rows WHERE account = ?1 AND ord IN
@@ -228,6 +224,7 @@ fn delete_rows(
         highest = highest.max(Some(id));
         segments.entry(row.get(2)?).or_default().1 -= 1;
     }
+    let deleted = segments.values().map(|(_, live)| -live).sum();
     rows::count(connection, segments)?;
     if let Some(id) = highest {
         let sql = "UPDATE accounts SET floor_ord = ?2, floor_salt = ?3
@@ -237,63 +234,29 @@ fn delete_rows(
             .prepare_cached(sql)?
             .execute(params![range.account, order, salt])?;
     }
-    Ok(())
+    Ok(deleted)
 }
 
-/// Finds the next batch of index rows that belong to erased message logs; `None` if there are none.
-/// A batch has at most `limit` rows, which point into at most `segments` segments.
-pub(crate) fn erased(
-    connection: &Connection,
-    limit: usize,
-    segments: usize,
-) -> rusqlite::Result<Option<IndexRowsToErase>> {
-    let sql = "SELECT number FROM accounts WHERE host IS NULL LIMIT ?1";
-    let mut accounts = connection.prepare_cached(sql)?;
-    let accounts = accounts.query_map([signed(limit as u64)], |row| row.get(0))?;
-    let sql = "SELECT ord, segment, offset FROM rows WHERE account = ?1 ORDER BY ord LIMIT ?2";
-    let mut statement = connection.prepare_cached(sql)?;
-    let mut erased = IndexRowsToErase::default();
-    let mut touched = BTreeSet::new();
-    for account in accounts {
-        let account = account?;
-        let mut end = 0;
-        let left = limit.saturating_sub(erased.places.len());
-        let mut rows = statement.query((account, signed(left as u64)))?;
-        while let Some(row) = rows.next()? {
-            let place = RecordPosition {
-                segment: row.get(1)?,
-                offset: row.get(2)?,
-            };
-            touched.insert(place.segment);
-            if touched.len() > segments {
-                break;
-            }
-            erased.places.push(place);
-            end = row.get::<_, i64>(0)?.saturating_add(1);
-        }
-        erased.ends.push((account, end));
-        if touched.len() > segments || erased.places.len() >= limit {
-            break;
-        }
-    }
-    Ok(Some(erased).filter(|erased| !erased.ends.is_empty()))
-}
-
-/// Deletes a batch of index rows of erased message logs. Also deletes an erased account's entry
-/// once its last row is gone.
+/// Deletes up to `limit` index rows of erased message logs, and each such log's entry once its last row is gone.
 pub(crate) fn delete_erased_rows(
     connection: &mut Connection,
-    erased: &IndexRowsToErase,
+    limit: usize,
 ) -> rusqlite::Result<()> {
-    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let sql = "DELETE FROM accounts
-        WHERE number = ?1 AND NOT EXISTS (SELECT 1 FROM rows WHERE account = ?1)";
-    for (account, end) in &erased.ends {
+    let (transaction, mut left) = (connection.transaction()?, signed(limit as u64));
+    let sql = "SELECT number FROM accounts WHERE host IS NULL LIMIT ?1";
+    let accounts: Vec<i64> = (transaction.prepare_cached(sql)?)
+        .query_map([left], |row| row.get(0))?
+        .collect::<Result<_, _>>()?;
+    for account in accounts {
         let range = AccountRowRange {
-            account: *account,
-            below: *end,
+            account,
+            below: i64::MAX,
         };
-        delete_rows(&transaction, RetentionRowFilter::All, range, i64::MAX)?;
+        left -= delete_rows(&transaction, RetentionRowFilter::All, range, left)?;
+        if left == 0 {
+            break;
+        }
+        let sql = "DELETE FROM accounts WHERE number = ?1";
         transaction.prepare_cached(sql)?.execute([account])?;
     }
     transaction.commit()
@@ -321,10 +284,14 @@ pub(crate) fn reclaimable_segments(
     Ok(spare)
 }
 
-/// Deletes the message counts of a segment that was removed.
+/// Deletes the message counts and the queued obsolete records of a segment that was removed.
 pub(crate) fn delete_segment_counts(connection: &Connection, number: u32) -> rusqlite::Result<()> {
-    let sql = "DELETE FROM segments WHERE number = ?1";
-    connection.prepare_cached(sql)?.execute([number])?;
+    for sql in [
+        "DELETE FROM segments WHERE number = ?1",
+        "DELETE FROM obsolete WHERE segment = ?1",
+    ] {
+        connection.prepare_cached(sql)?.execute([number])?;
+    }
     Ok(())
 }
 

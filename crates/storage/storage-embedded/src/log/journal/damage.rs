@@ -53,7 +53,7 @@ impl SegmentFiles {
         &self,
         position: JournalPosition,
     ) -> Result<JournalEndCheckResult, JournalError> {
-        let RecordPosition { segment, offset } = position.place;
+        let segment = position.place.segment;
         let mut end = JournalPosition {
             place: RecordPosition { segment, offset: 0 },
             chain: 0,
@@ -72,14 +72,19 @@ impl SegmentFiles {
         // Reading stopped before `position`, either at the end of the log or at a damaged record.
         // Unwritten space is all zeros, so the log does reach `position` if the bytes just before
         // it are not zero.
-        let mut last = [0; TRAILING_ZEROS];
-        let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
-        self.get(segment)?.read_at(&mut last, place)?;
-        Ok(if last == [0; TRAILING_ZEROS] {
-            JournalEndCheckResult::EndsEarly(end.place)
-        } else {
+        Ok(if self.has_data_before(position.place)? {
             JournalEndCheckResult::Reached
+        } else {
+            JournalEndCheckResult::EndsEarly(end.place)
         })
+    }
+
+    /// Whether the segment has been written up to `place`.
+    pub(crate) fn has_data_before(&self, place: RecordPosition) -> io::Result<bool> {
+        let mut last = [0; TRAILING_ZEROS];
+        let begin = u64::from(place.offset).saturating_sub(TRAILING_ZEROS as u64);
+        let read = self.get(place.segment)?.read_at(&mut last, begin)?;
+        Ok(read == TRAILING_ZEROS && last != [0; TRAILING_ZEROS])
     }
 
     /// Whether the record at offset `from` had been synced to disk, according to the headers of

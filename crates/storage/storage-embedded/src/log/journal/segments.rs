@@ -84,6 +84,23 @@ impl SegmentFiles {
         self.disk.list()
     }
 
+    /// The numbers of the segments that are neither empty nor only preallocated; none if the directory is missing.
+    pub(crate) fn started(&self) -> io::Result<Vec<u32>> {
+        fn or_empty<T>(read: io::Result<Vec<T>>) -> io::Result<Vec<T>> {
+            match read {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+                read => read,
+            }
+        }
+        let mut started = Vec::new();
+        for number in or_empty(self.list())? {
+            if or_empty(self.preamble(number))?.iter().any(|it| *it != 0) {
+                started.push(number);
+            }
+        }
+        Ok(started)
+    }
+
     /// Returns a segment, opening it on first use.
     pub(crate) fn get(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         if let Some(file) = self.open.lock().get(&number) {

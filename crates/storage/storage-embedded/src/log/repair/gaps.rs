@@ -15,6 +15,8 @@ pub(crate) struct SegmentGapScan {
     pub(crate) records: u64,
     /// The unreadable ranges, in order.
     pub(crate) gaps: Vec<UnreadableSegmentRange>,
+    /// The segments that have any data.
+    pub(crate) begun: Vec<u32>,
     /// End of the message log; `None` if it has no segments.
     pub(crate) end: Option<JournalPosition>,
 }
@@ -102,7 +104,7 @@ pub(crate) fn scan(
         chain = Some(end.chain);
         scan.end = Some(end);
     }
-    Ok(scan)
+    Ok(SegmentGapScan { begun, ..scan })
 }
 
 /// Reads a whole segment.

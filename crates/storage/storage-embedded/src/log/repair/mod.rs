@@ -133,7 +133,7 @@ impl<'a> MessageLogRepair<'a> {
             for gap in &scan.gaps {
                 losses.push(self.loss(gap)?);
             }
-            for number in index::missing_segments(&self.connection, &list)? {
+            for number in index::missing_segments(&self.connection, &scan.begun)? {
                 losses.push(self.missing(number)?);
             }
             let report = MessageLogCheckReport {
@@ -178,18 +178,20 @@ impl<'a> MessageLogRepair<'a> {
     /// to a filler.
     fn repair(
         &mut self,
-        SegmentGapScan { gaps, end, .. }: &SegmentGapScan,
+        SegmentGapScan {
+            gaps, end, begun, ..
+        }: &SegmentGapScan,
     ) -> Result<(), LogRecoveryError> {
         // Index changes must be durable before the segments change.
         self.connection.pragma_update(None, "synchronous", "FULL")?;
         for gap in gaps {
             index::delete_rows_in_range(&mut self.connection, gap.at, gap.lost_end)?;
         }
-        let list = self.segments.list().map_err(JournalError::from)?;
-        for number in index::missing_segments(&self.connection, &list)? {
+        for number in index::missing_segments(&self.connection, begun)? {
             index::delete_rows_in_segment(&mut self.connection, number)?;
         }
-        index::reset_position(&self.connection, &list, *end)?;
+        index::reset_position(&self.connection, begun, *end)?;
+        index::obsolete::reset(&self.connection)?;
         for of_one in gaps.chunk_by(|one, other| one.at.place.segment == other.at.place.segment) {
             let Some(number) = of_one.first().map(|gap| gap.at.place.segment) else {
                 continue;
