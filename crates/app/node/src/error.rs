@@ -100,7 +100,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// The server's secret file is damaged.
-    #[error("the server's secret file {} is damaged; restore it, or remove it so that the server generates a new secret", .0.display())]
+    #[error("the server's secret file {} is damaged; restore it, or remove it and run `rookery store adopt`, so that the server generates a new secret", .0.display())]
     Secret(PathBuf),
     /// `store.key_file` cannot be used.
     #[error("store.key_file: {} {}", .0.display(), .1)]
@@ -119,6 +119,12 @@ pub enum NodeError {
     /// The store does not fit this node.
     #[error(transparent)]
     Mismatch(#[from] StoreMismatch),
+    /// The target of a copy is an embedded store that the server has left.
+    #[error(
+        "{} has the data from before the move to another store: move it away, with `messages` and `store-parts` beside it",
+        .0.display()
+    )]
+    FormerEmbeddedStore(PathBuf),
     /// The store cannot be adopted.
     #[error(transparent)]
     Adoption(#[from] AdoptionError),
@@ -205,7 +211,8 @@ impl NodeError {
                 | Self::ComponentSecret { .. }
                 | Self::Token(_)
                 | Self::KeyFile(..)
-                | Self::Mismatch(StoreMismatch::OtherKind(_))
+                | Self::Mismatch(StoreMismatch::OtherKind(_) | StoreMismatch::Former)
+                | Self::Store(EmbeddedOpenError::PartLost { .. })
                 | Self::Keys(KeyError::NoWrappingKey)
                 | Self::Files(_)
                 | Self::Federation(_)

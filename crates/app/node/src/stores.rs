@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rookery_lifecycle::DomainSet;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{
@@ -13,7 +14,7 @@ use rookery_storage::message_log::MessageLog;
 use rookery_storage::{
     AccountDataStore, ClusterBootstrapStore, MeteredStore, StoreError, StoreGate, StoredEntityKind,
 };
-use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedStore};
+use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, EmbeddedStore, StoreParts};
 use rookery_storage_postgres::{PostgresBackendLabel, PostgresStore};
 use rookery_storage_redis::{RedisBackendLabel, RedisStore};
 use rookery_telemetry::{MetricLabel, MetricRegistry};
@@ -34,6 +35,8 @@ pub struct OpenedStores {
     /// Closed while the store does not fit this node.
     pub(crate) gate: StoreGate,
     pub(crate) keys: KeyStore,
+    /// The files of the embedded store.
+    parts: Option<Arc<Mutex<StoreParts>>>,
     /// The domains whose messages the store indexes for search, if it has such an index.
     pub(crate) searchable: DomainSet,
 }
@@ -60,6 +63,9 @@ pub trait SharedBackend:
     /// Checks that the servers are reachable and correctly configured.
     fn health(&self) -> Result<(), StoreError>;
 
+    /// The servers' setting for which writes are refused, and its remedy.
+    fn unsafe_setting(&self) -> Option<String>;
+
     /// Whether the server is a replica that does not follow its primary, so that its data may be of any age.
     fn is_outdated(&self) -> Pin<Box<dyn Future<Output = Result<bool, StoreError>> + Send + '_>> {
         Box::pin(std::future::ready(Ok(false)))
@@ -74,6 +80,10 @@ impl SharedBackend for PostgresStore {
         Box::pin(self.is_detached_standby())
     }
 
+    fn unsafe_setting(&self) -> Option<String> {
+        Self::unsafe_setting(self)
+    }
+
     fn health(&self) -> Result<(), StoreError> {
         Self::health(self)
     }
@@ -84,6 +94,10 @@ impl SharedBackend for PostgresStore {
 }
 
 impl SharedBackend for RedisStore {
+    fn unsafe_setting(&self) -> Option<String> {
+        Self::unsafe_setting(self)
+    }
+
     fn health(&self) -> Result<(), StoreError> {
         Self::health(self)
     }
@@ -173,6 +187,7 @@ impl OpenedStores {
             log: measured,
             gate,
             keys,
+            parts: None,
             searchable: DomainSet::default(),
             adapter: OpenedStoreBackend::Shared(store),
         }
@@ -188,6 +203,8 @@ impl OpenedStores {
         let (path, messages) = (directory.store(), directory.messages()?);
         let (config, registry) = (config.clone(), registry.clone());
         let open = move || -> Result<Self, NodeError> {
+            let (parts, gate) = (StoreParts::new(&path, &messages), StoreGate::default());
+            parts.check()?;
             let store = EmbeddedStore::open(&path, &config.embedded, &registry)?;
             let log = EmbeddedMessageLog::open(&messages, &config.log, &registry)?;
             let measured = MeteredStore::new(
@@ -195,12 +212,14 @@ impl OpenedStores {
                 rookery_storage_embedded::EmbeddedBackendLabel::Embedded,
                 Duration::MAX,
                 &registry,
-            );
+            )
+            .with_gate(gate.clone());
             Ok(Self {
                 log: Arc::new(measured.wrap_with_same_metrics(Arc::clone(&log))),
                 store: Arc::new(measured),
-                gate: StoreGate::default(),
+                gate,
                 keys,
+                parts: Some(Arc::new(Mutex::new(parts))),
                 searchable: DomainSet::default(),
                 adapter: OpenedStoreBackend::Embedded(store, log),
             })
@@ -261,11 +280,33 @@ impl OpenedStores {
         }
     }
 
+    /// The setting of a shared store for which writes are refused, and its remedy.
+    pub(crate) fn unsafe_setting(&self) -> Option<String> {
+        match &self.adapter {
+            OpenedStoreBackend::Embedded(..) => None,
+            OpenedStoreBackend::Shared(store) => store.unsafe_setting(),
+        }
+    }
+
+    /// Records the parts of the embedded store, unless one is lost. Returns that loss.
+    pub(crate) async fn record_parts(&self) -> Option<EmbeddedOpenError> {
+        let parts = self.parts.clone()?;
+        let recorded = tokio::task::spawn_blocking(move || parts.lock().record());
+        match recorded.await.ok()?.err()? {
+            loss @ EmbeddedOpenError::PartLost { .. } => Some(loss),
+            error => {
+                tracing::warn!(%error, "cannot record the parts of the store; will retry");
+                None
+            }
+        }
+    }
+
     /// Stops accepting work, and finishes the queued writes.
     pub async fn close(&self) {
         match &self.adapter {
             OpenedStoreBackend::Embedded(store, log) => {
                 log.close().await;
+                self.record_parts().await;
                 store.close().await;
             }
             OpenedStoreBackend::Shared(store) => store.close().await,

@@ -356,6 +356,9 @@ fn a_damaged_message_log_is_found_and_repaired() {
     assert!(!workdir.path().join("rookery-data").exists());
     // Erase an account's messages only to get a record into the message log, which the test then corrupts.
     let romeo = "romeo@localhost";
+    workdir
+        .run(&["user", "add", "juliet@localhost", "--password", "secret"])
+        .done();
     erase(&workdir.path().join("rookery-data/messages"), romeo);
     workdir.run(&["log", "check"]).done();
 

@@ -33,6 +33,18 @@ pub struct Attachment {
     pub generation: u64,
     /// The count of the last heartbeat that the node has seen.
     pub heartbeat: u64,
+    /// The store's [`StoreIdentity::filled_at`]; `u64::MAX` once the node has served the embedded store instead.
+    #[serde(default)]
+    pub filled_at: u64,
+}
+
+impl Attachment {
+    /// Whether the node has moved on from this store, and nobody has adopted or refilled it since.
+    fn has_left(&self, store: &StoreIdentity) -> bool {
+        store.fingerprint == self.fingerprint
+            && store.filled_at < self.filled_at
+            && store.generation <= self.generation
+    }
 }
 
 /// What a starting node finds in its data directory.
@@ -73,11 +85,17 @@ pub enum StoreMismatch {
     OfCluster(String),
     /// The node's data is in a store of this other kind.
     #[error(
-        "data_dir was last used with another kind of store ({0}), and the configured store lacks that data: set \
+        "data_dir was last used with another kind of store ({0}), and the configured store lacks that data, or its changes since the move: set \
          store.kind, the rest of [store] and [cluster] as before, or move the data with `rookery store copy`; to go on \
          without it, move data_dir away, or run `rookery store adopt`"
     )]
     OtherKind(String),
+    /// The node's data has moved from this store to another.
+    #[error(
+        "this node has served another store since it used this one, which lacks all later changes: correct [store]; to \
+         go back to the old passwords, accounts and messages, run `rookery store adopt`"
+    )]
+    Former,
 }
 
 /// What a running node does about the state of its store.
@@ -120,7 +138,10 @@ impl StoreState {
     pub fn mismatch(&self, volume: &NodeVolume) -> Option<StoreMismatch> {
         let has_served = volume.attachment.is_some() || volume.cluster.is_some();
         match (&self.identity, &self.cluster) {
-            (Some(identity), _) => identity.restoring.map(|_| StoreMismatch::Restoring),
+            (Some(identity), _) if identity.restoring.is_some() => Some(StoreMismatch::Restoring),
+            (Some(identity), _) => (volume.attachment.as_ref())
+                .is_some_and(|known| known.has_left(identity))
+                .then_some(StoreMismatch::Former),
             (None, None) => has_served.then_some(StoreMismatch::Empty),
             (None, Some(cluster)) if !volume.is_clustered && volume.cluster != self.cluster => {
                 Some(StoreMismatch::OfCluster(cluster.clone()))
@@ -161,7 +182,11 @@ impl StoreState {
             None if self.cluster.is_none() => return StoreVerdict::Refuse(StoreMismatch::Empty),
             None => return StoreVerdict::Restart,
         };
-        if identity.fingerprint != known.fingerprint || identity.generation > known.generation {
+        if known.has_left(identity) {
+            StoreVerdict::Refuse(StoreMismatch::Former)
+        } else if identity.fingerprint != known.fingerprint
+            || identity.generation > known.generation
+        {
             StoreVerdict::Restart
         } else if has_lost_writes
             || identity.generation < known.generation
@@ -216,6 +241,7 @@ mod tests {
 
     fn known(writer: &str) -> Attachment {
         Attachment {
+            filled_at: 0,
             writer: writer.to_owned(),
             fingerprint: identity(1, 10).fingerprint,
             generation: 10,
@@ -226,6 +252,29 @@ mod tests {
     const EMPTIED: Change = |it| *it = StoreState::default();
     const RESTORING: Change = |it| it.identity.as_mut().unwrap().restoring = Some(1);
     const OF_0_1_0: Change = |it| (it.identity, it.heartbeat) = Default::default();
+
+    #[test]
+    fn a_store_that_the_node_has_left_is_refused_until_it_is_adopted() {
+        let known = Attachment {
+            filled_at: 10,
+            ..known("verona")
+        };
+        let volume = NodeVolume {
+            attachment: Some(known.clone()),
+            ..NodeVolume::default()
+        };
+        let former = store(|it| it.identity = Some(identity(1, 5)));
+        assert_eq!(former.mismatch(&volume), Some(StoreMismatch::Former));
+        assert_eq!(
+            former.judge(&known, Some("verona"), false),
+            Refuse(StoreMismatch::Former)
+        );
+        let adopted = store(|it| it.identity = Some(identity(1, 11)));
+        assert_eq!(adopted.mismatch(&volume), None);
+        // A point-in-time restore of the current store is no former store.
+        let earlier = store(|it| it.identity.as_mut().unwrap().filled_at = 10);
+        assert_eq!(earlier.mismatch(&volume), None);
+    }
 
     #[test]
     fn a_running_node_of_a_cluster_judges_each_state() {

@@ -38,6 +38,8 @@ struct LedgerPlan {
     extra: &'static str,
     /// The disk that loses power after each round. Without one, the kernel keeps unsynced data.
     disk: Option<SimulatedDisk>,
+    /// Whether the store is adopted after each round, because the server refuses one that has lost data.
+    accepts_losses: bool,
     /// Whether the disk fills up in the middle of each round. In every second round it stays full until the kill.
     is_full_for_a_while: bool,
     /// Whether random unsynced sectors may survive a power loss.
@@ -90,6 +92,7 @@ impl Default for LedgerPlan {
             signal: "KILL",
             extra: "",
             disk: None,
+            accepts_losses: false,
             is_full_for_a_while: false,
             keeps_any: true,
             kind: RecipientKind::of,
@@ -152,6 +155,10 @@ async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
                 _ => PowerLossWritePolicy::None,
             };
             disk.lose_power(survivors).unwrap();
+        }
+        if plan.accepts_losses {
+            // The command refuses if the server has not noticed a loss, and the server then starts anyway.
+            server.command(&["store", "adopt", "--yes"]).unwrap();
         }
         server.restart().await.unwrap();
     }
@@ -379,6 +386,7 @@ async fn the_ledger_detects_message_loss_on_a_disk_that_does_not_sync() {
     let plan = LedgerPlan {
         rounds: 3,
         disk: Some(SimulatedDisk::new().unwrap().lying("messages")),
+        accepts_losses: true,
         // Discard all unsynced writes: the server would reject a message log file of which only
         // random sectors survived.
         keeps_any: false,

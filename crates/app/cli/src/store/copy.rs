@@ -34,7 +34,7 @@ pub(super) fn execute(
             let keys = reader.keys(source, &from)?.read_checked().await?;
             let into = prepare_as_owner(&target)?;
             if target.store.kind == StoreKind::Embedded {
-                StoreKindMark::new(&target, &into).accept()?;
+                StoreKindMark::new(&target, &into).accept_for_copy().await?;
             }
             let report = Box::pin(copy_and_compare(&reader, &target, &into, format)).await?;
             if report.different == 0 {

@@ -1,11 +1,12 @@
 //! `rookery store adopt` and `rookery store rotate-token-key`.
 
 use rookery_config::{RookeryConfig, StoreKind};
-use rookery_node::{DataDirectory, KeyStore, StoreKindMark};
+use rookery_node::{DataDirectory, KeyStore, NodeError, StoreKindMark};
 
-use super::{prepare_as_owner, with_keys};
+use super::{parts, prepare_as_owner, with_keys};
 use crate::exit::CliError;
 use crate::format::OutputFormat;
+use crate::output;
 
 pub(super) fn adopt(
     config: &RookeryConfig,
@@ -18,7 +19,7 @@ pub(super) fn adopt(
     }
     confirm(
         is_confirmed,
-        "This accepts the store as it is, even if it is empty or only partly restored. The nodes of this \
+        "This accepts the store as it is, even if it is empty, outdated or only partly restored. The nodes of this \
          configuration form a new cluster on it. Any other cluster that owned it can no longer use it.",
     )?;
     let directory = prepare_as_owner(config)?;
@@ -29,23 +30,35 @@ pub(super) fn adopt(
     format.print_done("the store is adopted; nodes that wait for it start within seconds")
 }
 
-/// Hands a `data_dir` that was last used with a shared store to the embedded one.
+/// Accepts an embedded store that has lost a part, or whose `data_dir` was last used with a shared store.
 fn adopt_embedded(
     config: &RookeryConfig,
     is_confirmed: bool,
     format: OutputFormat,
 ) -> Result<(), CliError> {
     DataDirectory::switch_to_owner(&config.data_dir)?;
-    let mark = StoreKindMark::new(config, &DataDirectory::at(&config.data_dir));
-    if mark.outdated_warning()?.is_none() {
-        let what = "the embedded store is part of data_dir, and needs no adoption";
+    let directory = DataDirectory::at(&config.data_dir);
+    let (mark, parts) = (StoreKindMark::new(config, &directory), parts(config));
+    let (is_left, is_whole) = (mark.left_for()?.is_some(), parts.check().is_ok());
+    if !is_left && is_whole {
+        let what = "the embedded store is whole and current, and needs no adoption";
         return Err(CliError::Refused(what.to_owned()));
     }
     confirm(
         is_confirmed,
-        "This accepts the embedded store as it is, even if it is empty. The accounts and messages in PostgreSQL or \
-         Redis are not copied to it.",
+        if is_left {
+            "This accepts the embedded store as it is, even if it is empty, or has old passwords and deleted \
+             accounts. The accounts and messages in PostgreSQL or Redis are not copied to it."
+        } else {
+            "This accepts the embedded store without the part that it has lost, and discards unreadable messages."
+        },
     )?;
+    if !is_whole {
+        directory.messages()?;
+        for loss in parts.accept_losses().map_err(NodeError::from)?.losses {
+            output::print_error(loss.to_string().trim_end());
+        }
+    }
     mark.accept()?;
     format.print_done("the embedded store is adopted")
 }

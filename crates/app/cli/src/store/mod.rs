@@ -16,7 +16,7 @@ use rookery_node::{
     StoreKindMark,
 };
 use rookery_storage::ClusterBootstrapStore;
-use rookery_storage_embedded::EmbeddedBackupSource;
+use rookery_storage_embedded::{EmbeddedBackupSource, StoreParts};
 use rookery_storage_postgres::{PostgresStore, SCHEMA_VERSION, schema_script};
 use rookery_telemetry::MetricRegistry;
 use serde_json::json;
@@ -38,7 +38,7 @@ const MAX_RETRY_TIMEOUT_MS: std::num::NonZeroU32 = std::num::NonZeroU32::new(15_
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
     /// Let the nodes of this configuration take over a store that nobody uses: after all their volumes were lost, for
-    /// a copy of the database, or to go on with an emptied one or one of another kind
+    /// a copy of the database, or to continue with one that is emptied, has lost a part, or was left for another
     Adopt {
         /// Confirm
         #[arg(long)]
@@ -141,10 +141,17 @@ async fn check_files_exist(config: &RookeryConfig) -> Result<(), CliError> {
     if directory.store().exists() {
         return Ok(());
     }
+    parts(config).check().map_err(NodeError::from)?;
     Err(CliError::Failed(format!(
         "data_dir: {} does not exist; nothing was ever stored; is this the server's configuration (--config)?",
         directory.store().display()
     )))
+}
+
+/// The files of the embedded store. Creates nothing.
+pub(crate) fn parts(config: &RookeryConfig) -> StoreParts {
+    let database = DataDirectory::at(&config.data_dir).store();
+    StoreParts::new(&database, &database.with_file_name("messages"))
 }
 
 /// Continues as the owner of `data_dir`. Creates it if it is missing, and warns if the server may not be able to use it.

@@ -1,7 +1,7 @@
 //! Notices that `data_dir` was last used with another kind of store, which has the data that the configured one lacks.
 
 use rookery_config::{RookeryConfig, StoreKind};
-use rookery_identity::{StoreMismatch, StoreState};
+use rookery_identity::{Attachment, StoreMismatch, StoreState};
 use rookery_storage_embedded::{BackupSourceError, EmbeddedBackupSource};
 
 use super::volume;
@@ -38,14 +38,19 @@ impl StoreKindMark {
         self.write(self.configured)
     }
 
-    /// Fails if the embedded store is configured and has no data, and the directory was last used with a shared store.
+    /// Fails if the embedded store is configured, and the directory was last used with a shared store.
     pub async fn check_embedded(&self) -> Result<(), NodeError> {
-        match self.left_for()? {
-            Some(other) if !self.has_embedded_data().await? => {
-                Err(StoreMismatch::OtherKind(other).into())
-            }
-            _ => Ok(()),
+        let other = self.left_for()?;
+        other.map_or(Ok(()), |it| Err(StoreMismatch::OtherKind(it).into()))
+    }
+
+    /// Hands the directory to the embedded store for a copy. Fails if that still has the data from before a move, which
+    /// would mix with the copy.
+    pub async fn accept_for_copy(&self) -> Result<(), NodeError> {
+        if self.left_for()?.is_some() && self.has_embedded_data().await? {
+            return Err(NodeError::FormerEmbeddedStore(self.directory.store()));
         }
+        self.accept()
     }
 
     /// Says why the configured embedded store is outdated, if the directory has since been used with a shared store.
@@ -60,8 +65,11 @@ impl StoreKindMark {
 
     /// Updates the mark for a server that has opened its store. A shared store is accepted only after its check.
     pub(crate) fn note_start(&self) -> Result<(), NodeError> {
-        if let Some(warning) = self.outdated_warning()? {
-            tracing::warn!("{warning}");
+        if self.configured == EMBEDDED
+            && let Some(known) = volume::attachment(&self.directory)?
+        {
+            let filled_at = u64::MAX;
+            volume::save_attachment(&self.directory, &Attachment { filled_at, ..known })?;
         }
         // Joining a cluster would hide that an unmarked directory is that of an embedded store.
         if self.configured == EMBEDDED || self.other()?.as_deref() == Some(EMBEDDED) {
@@ -79,14 +87,19 @@ impl StoreKindMark {
             return Ok(None);
         };
         let own = volume::keys_if_any(&self.directory)?.map(|it| it.fingerprint());
+        // Until the embedded store has been served, the shared store that it was copied from stays current.
+        let known = volume::attachment(&self.directory)?.filter(|_| other != EMBEDDED);
         // A copy, a restore and an adoption each start a generation.
-        let is_successor = (state.identity.as_ref())
-            .is_some_and(|it| it.generation > 0 || Some(&it.fingerprint) == own.as_ref());
+        let is_successor = state.identity.as_ref().is_some_and(|it| match &known {
+            Some(known) => it.generation > known.generation,
+            None => it.generation > 0 || Some(&it.fingerprint) == own.as_ref(),
+        });
         let is_lost = !is_successor && (other != EMBEDDED || self.has_embedded_data().await?);
         Ok(is_lost.then_some(StoreMismatch::OtherKind(other)))
     }
 
-    fn left_for(&self) -> Result<Option<String>, NodeError> {
+    /// The kind of shared store that the directory was last used with, if the embedded store is configured.
+    pub fn left_for(&self) -> Result<Option<String>, NodeError> {
         if self.configured == EMBEDDED {
             self.other()
         } else {

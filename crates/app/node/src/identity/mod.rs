@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::ClusterNode;
-use rookery_identity::{Attachment, ServerKeys, StoreIdentity, StoreMismatch};
+use rookery_identity::{Attachment, ServerKeys, StoreIdentity};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_s2s::FederationService;
 use rookery_telemetry::{Gauge, MetricRegistry};
@@ -120,7 +120,7 @@ impl StoreWatch {
     }
 
     /// Makes the node unready, and its store operations fail with a temporary error.
-    fn refuse(&self, mismatch: &StoreMismatch) {
+    fn refuse(&self, mismatch: &impl std::fmt::Display) {
         self.metrics.mismatch.set(1);
         if self.stores.gate.close(mismatch.to_string()) {
             tracing::error!("this node refuses to serve: {mismatch}");
@@ -133,7 +133,7 @@ impl IdentityMetrics {
         Self {
             mismatch: registry.gauge(
                 "store_mismatch",
-                "1 while this node refuses to serve because its store is empty, is being restored or \
+                "1 while this node refuses to serve because its store is empty or incomplete, is being restored or \
                  belongs to others. The node's log names the remedy.",
             ),
             generation: registry.gauge(

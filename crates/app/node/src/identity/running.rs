@@ -14,6 +14,8 @@ use crate::error::NodeError;
 
 /// The node writes to its volume which heartbeat it has seen after this many checks, and when it stops.
 const POLLS_PER_SAVE: u64 = 60;
+/// The embedded store's parts are checked and recorded after this many checks.
+const POLLS_PER_PARTS_CHECK: u64 = 5;
 /// How long a stopping node waits for its last heartbeat.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,9 +66,20 @@ impl StoreWatch {
         self.cluster.as_ref().map_or(0, |it| it.table().applied())
     }
 
-    /// Follows the commands that change the embedded store's keys or back it up.
+    /// Follows the commands that change the embedded store's keys or back it up. Refuses to serve while a part of that
+    /// store is lost: writes to a deleted file would still succeed.
     async fn follow_files(&self) -> ! {
+        let mut polls = 0_u64;
         loop {
+            if polls.is_multiple_of(POLLS_PER_PARTS_CHECK) {
+                let loss = self.stores.record_parts().await;
+                self.metrics.mismatch.set(loss.is_some().into());
+                match loss {
+                    Some(loss) => self.refuse(&loss),
+                    None => drop(self.stores.gate.open()),
+                }
+            }
+            polls += 1;
             let read = |it: &DataDirectory| Ok((volume::keys_if_any(it)?, volume::last_backup(it)));
             if let Ok((keys, last_backup)) = self.on_volume(read).await {
                 keys.inspect(|keys| self.use_keys(keys));

@@ -34,8 +34,17 @@ pub(super) struct StartupCheck<'a> {
 }
 
 impl StoreWatch {
-    /// Waits while the store is known not to fit this node of a cluster. Returns at once if the store is unreachable.
+    /// Waits while the store's settings are unsafe, or it is known not to fit this node of a cluster. Returns at once if
+    /// the store is unreachable.
     pub(crate) async fn check_before_joining(&self) -> Result<(), NodeError> {
+        // The other nodes of a rolling upgrade may accept these settings, and must not notice this one.
+        if self.stores.unsafe_setting().is_some() {
+            self.begin_waiting();
+        }
+        while let Some(setting) = self.stores.unsafe_setting() {
+            self.health.wait_status().set_reason(setting);
+            sleep(POLL_INTERVAL).await;
+        }
         let Some(check) = self.startup_check()?.filter(|_| self.is_clustered) else {
             return Ok(());
         };
@@ -177,8 +186,8 @@ impl StartupCheck<'_> {
             saved_sessions::remove(directory)?;
         }
         volume::copy_keys(directory, &keys)?;
-        volume::save_attachment(directory, &attachment)?;
         stores.keys.mark.accept()?;
+        volume::save_attachment(directory, &attachment)?;
         self.watch.use_keys(&keys);
         metrics.show(&identity);
         metrics.mismatch.set(0);
@@ -275,6 +284,7 @@ impl StartupCheck<'_> {
             writer,
             fingerprint: identity.fingerprint.clone(),
             generation: identity.generation,
+            filled_at: identity.filled_at,
             heartbeat,
         })
     }

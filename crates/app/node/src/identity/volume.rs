@@ -46,16 +46,20 @@ pub(super) fn copy_keys(directory: &DataDirectory, stored: &ServerKeys) -> Resul
     Ok(saved.map_err(ClusterError::from)?)
 }
 
+pub(super) fn attachment(directory: &DataDirectory) -> Result<Option<Attachment>, NodeError> {
+    let path = directory.file(ATTACHMENT);
+    let attachment = read(&path)?.map(|bytes| serde_json::from_slice(&bytes));
+    attachment.transpose().map_err(|error| NodeError::File {
+        path,
+        source: error.into(),
+    })
+}
+
 pub(super) fn describe(
     directory: &DataDirectory,
     is_clustered: bool,
 ) -> Result<NodeVolume, NodeError> {
-    let path = directory.file(ATTACHMENT);
-    let attachment = read(&path)?.map(|bytes| serde_json::from_slice(&bytes));
-    let attachment = attachment.transpose().map_err(|error| NodeError::File {
-        path,
-        source: error.into(),
-    })?;
+    let attachment = attachment(directory)?;
     let cluster = rookery_cluster::membership_in(&directory.cluster());
     Ok(NodeVolume {
         attachment,

@@ -1,4 +1,4 @@
-//! A data directory whose configuration names another kind of store than before.
+//! A data directory whose configuration names another store than before, or whose embedded store has lost a part.
 
 use std::fs;
 
@@ -10,6 +10,8 @@ use super::fixture::{
 };
 
 const OTHER_KIND: &str = "another kind of store";
+const FORMER: &str = "has served another store since";
+const LOST: &str = "the store has lost data";
 
 /// Checks that no command reads or fills the configured store.
 fn check_commands_refuse(server: &Server) {
@@ -109,7 +111,7 @@ async fn a_store_that_other_nodes_have_started_on_is_not_the_volumes_either() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
-async fn both_configurations_start_after_a_copy_and_the_old_store_is_never_the_latest_backup() {
+async fn after_a_copy_the_store_that_was_not_served_last_needs_adoption() {
     let (store, folder) = (SharedStore::start().unwrap(), tempfile::tempdir().unwrap());
     let mut server = Server::start(options(&backups_in(folder.path())))
         .await
@@ -122,6 +124,8 @@ async fn both_configurations_start_after_a_copy_and_the_old_store_is_never_the_l
     );
     fs::write(&file, &new).unwrap();
     done(&server, &["store", "copy", "--to", file.to_str().unwrap()]);
+    // Nothing is outdated yet.
+    done(&server, &words("user list"));
     configure(&server, |_| new.clone());
     server.restart().await.unwrap();
     add_user(&server, "carol");
@@ -129,20 +133,82 @@ async fn both_configurations_start_after_a_copy_and_the_old_store_is_never_the_l
     server.terminate().await.unwrap();
 
     configure(&server, |_| old);
-    assert_eq!(
-        run(&server, &words("backup create --series daily --keep 1")).0,
-        5
-    );
-    let latest = done(&server, &words("backup verify --from latest"));
+    let error = server.restart().await.unwrap_err().to_string();
     assert!(
-        latest.contains("accounts: 3") && latest.contains("passing over"),
-        "{latest}"
+        error.contains("exit status: 2") && error.contains(OTHER_KIND),
+        "{error}"
     );
+    check_commands_refuse(&server);
+    done(&server, &from_page("Adopt a store"));
     server.restart().await.unwrap();
     chat(&server, &server).await;
-    assert!(server.log().contains("lacks all changes since the move"));
     server.terminate().await.unwrap();
+
     configure(&server, |_| new);
-    server.restart().await.unwrap();
+    server.launch().unwrap();
+    until_refusing(&server, FORMER).await;
+    done(&server, &from_page("Adopt a store"));
+    until_ready(&server).await;
     done(&server, &words("user exists carol@localhost"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_shared_store_is_refused_once_its_copy_has_been_served() {
+    let (first, second, redis) = (
+        Postgres::start().unwrap(),
+        Postgres::start().unwrap(),
+        Redis::start().unwrap(),
+    );
+    let mut server = Server::start(options(&first.configuration()))
+        .await
+        .unwrap();
+    let mut current = first.configuration();
+    for (next, refusal) in [
+        (second.configuration(), FORMER),
+        (redis.configuration(), OTHER_KIND),
+    ] {
+        server.terminate().await.unwrap();
+        let old = fs::read_to_string(server.directory().join("rookery.toml")).unwrap();
+        let (new, file) = (
+            old.replace(&current, &next),
+            server.directory().join("new.toml"),
+        );
+        fs::write(&file, &new).unwrap();
+        done(&server, &["store", "copy", "--to", file.to_str().unwrap()]);
+        configure(&server, |_| new.clone());
+        server.restart().await.unwrap();
+        server.terminate().await.unwrap();
+        configure(&server, |_| old);
+        server.launch().unwrap();
+        until_refusing(&server, refusal).await;
+        server.kill().unwrap();
+        configure(&server, |_| new);
+        server.restart().await.unwrap();
+        current = next;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_store_without_its_messages_is_not_used_until_it_is_adopted() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut server = Server::start(options(&backups_in(folder.path())))
+        .await
+        .unwrap();
+    chat(&server, &server).await;
+    fs::remove_dir_all(server.data().join("messages")).unwrap();
+    until_refusing(&server, LOST).await;
+    server.kill().unwrap();
+    let error = server.restart().await.unwrap_err().to_string();
+    assert!(
+        error.contains("exit status: 2") && error.contains(LOST),
+        "{error}"
+    );
+    for line in ["backup create", "user list", "log check", "log repair"] {
+        let (code, text) = run(&server, &words(line));
+        assert!(code != 0 && text.contains(LOST), "{line}: {text}");
+    }
+    done(&server, &from_page("Adopt a store"));
+    server.restart().await.unwrap();
+    chat(&server, &server).await;
 }

@@ -136,14 +136,27 @@ async fn the_backup_of_a_standby_without_a_primary_deletes_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
-async fn a_node_warns_when_it_no_longer_sees_the_standbys_positions() {
-    const WARNING: &str = "grant pg_monitor to the role";
+async fn a_node_that_cannot_see_the_standbys_waits_and_leaves_the_store_alone() {
     let primary = Postgres::start().unwrap();
     let _standby = primary.add_synchronous_standby().unwrap();
     let settings = primary.configuration().replace("restart", "failover");
-    let server = Server::start(options(&settings)).await.unwrap();
-    assert!(!server.log().contains(WARNING));
+    let mut server = Server::start(options(&settings)).await.unwrap();
+    server.terminate().await.unwrap();
     primary.sql("REVOKE pg_monitor FROM rookery").unwrap();
-    until(&server, async || server.log().contains(WARNING)).await;
+    let last_write = || {
+        primary
+            .sql("SELECT max(written) FROM rookery.receipts")
+            .unwrap()
+    };
+    let before = last_write();
+    server.launch().unwrap();
+    until(&server, async || {
+        let probe = server.get("/readyz").await;
+        probe.is_ok_and(|(status, text)| status == 503 && text.contains("GRANT pg_monitor"))
+    })
+    .await;
+    assert_eq!(last_write(), before);
+    primary.sql("GRANT pg_monitor TO rookery").unwrap();
+    until_ready(&server).await;
     chat(&server, &server).await;
 }
