@@ -53,16 +53,6 @@ impl StoreKindMark {
         self.accept()
     }
 
-    /// Says why the configured embedded store is outdated, if the directory has since been used with a shared store.
-    pub fn outdated_warning(&self) -> Result<Option<String>, NodeError> {
-        Ok(self.left_for()?.map(|other| {
-            format!(
-                "data_dir was last used with another kind of store ({other}), so the embedded store lacks all changes \
-                 since the move"
-            )
-        }))
-    }
-
     /// Updates the mark for a server that has opened its store. A shared store is accepted only after its check.
     pub(crate) fn note_start(&self) -> Result<(), NodeError> {
         if self.configured == EMBEDDED
