@@ -37,7 +37,7 @@ const ALLOWED: [(&str, &str); 6] = [
     (
         "",
         "add_user delete_user import_users export_user remove_unused_users send_message send_stanza announce \
-         create_room destroy_room remove_node reserve_name release_name create_invitation set_motd delete_motd \
+         create_room clear_room destroy_room remove_node reserve_name release_name create_invitation set_motd delete_motd \
          post_to_room add_host configure_host set_host_certificate remove_host \
          suspend_host resume_host set_host_quotas set_host_webhook delete_host_webhook export_host \
          create_token list_tokens revoke_token export_room export_pubsub set_group delete_group check_login link_user \

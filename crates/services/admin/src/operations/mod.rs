@@ -156,6 +156,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<rooms::EraseMessages>(),
     AnyOperation::of::<rooms::KickOccupant>(),
     AnyOperation::of::<rooms::LockDownRoom>(),
+    AnyOperation::of::<rooms::ClearRoom>(),
     AnyOperation::of::<rooms::PostToRoom>(),
     AnyOperation::of::<room_options::ListRoomOptions>(),
     AnyOperation::of::<room_options::ConfigureRoom>(),
