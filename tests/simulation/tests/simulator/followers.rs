@@ -63,7 +63,7 @@ impl Simulator {
         for (index, room) in followed_rooms().iter().enumerate() {
             let service = &node.services.rooms;
             service
-                .create(room, Some(&owner.bare()), None, Some(&form))
+                .create(room, Some(&owner.bare()), None, Some(&form), false)
                 .await
                 .unwrap();
             let stanza = if index == 0 {

@@ -117,7 +117,7 @@ impl Simulator {
         for room in rooms().iter().filter(|_| setup.has_rooms) {
             node.services
                 .rooms
-                .create(room, Some(&owner), None, None)
+                .create(room, Some(&owner), None, None, false)
                 .await
                 .unwrap();
             self.context.checker().joins(room, REMOTE_STREAM, &remote);
