@@ -76,6 +76,8 @@ pub(super) fn rotate_token_key(
     let directory = prepare_as_owner(config)?;
     rookery_node::control_runtime(config)?.block_on(Box::pin(async {
         if config.store.kind == StoreKind::Embedded {
+            // Otherwise a lost secret would be generated anew.
+            parts(config).check().map_err(NodeError::from)?;
             let keys = KeyStore::new(config, &directory, None)?;
             return Ok(keys.rotate_token_key().await?);
         }
