@@ -71,7 +71,7 @@ faults! {
     RoomStore = Rooms, "store", "the store fails";
     FileWrites = Uploads, "writes", "files cannot be stored";
     FileReads = Uploads, "reads", "files cannot be read";
-    FilesLost = Uploads, "lost", "the directory or bucket has lost its files";
+    FilesLost = Uploads, "lost", "files are missing";
     Dns = Federation, "dns", "DNS lookups fail";
     Unreachable = Federation, "unreachable", "no stream to another server can be opened";
     PushService = Push, "service", "a push service refuses notifications or does not answer";

@@ -9,7 +9,7 @@ use super::fixture::{
     backups_in, configure, done, download, options, put, refused, run, slot, until, upload, words,
 };
 
-const LOST: &str = "rookery_service_degraded{service=\"uploads\",cause=\"lost\"}";
+const LOST: &str = "rookery_service_degraded{cause=\"lost\",service=\"uploads\"}";
 
 fn create(server: &Server, options: &str) -> (i32, String) {
     let line = format!("backup create --output json {options}");
