@@ -31,7 +31,9 @@ def value_options(command, profile):
     for placeholder, value in PLACEHOLDERS.items():
         command = command.replace(placeholder, value)
     words = shlex.split(command, comments=True)
-    files = {"values.yaml": VALUES[profile][-1:], "rookery-values.yaml": VALUES[profile]}
+    # A site that moves to PostgreSQL takes Redis out of its values.yaml.
+    site = "postgres" if "changeStoreTo=postgres" in words else profile
+    files = {"values.yaml": VALUES[site][-1:], "rookery-values.yaml": VALUES[profile]}
     options = []
     if {"--reuse-values", "--reset-then-reuse-values"} & set(words):
         options += [f"--values={path}" for path in VALUES[profile]]
