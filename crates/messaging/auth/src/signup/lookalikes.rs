@@ -42,7 +42,8 @@ impl AccountManager {
         let terms = vec![exact_term(PLAIN_NAME, &plain)];
         let mut others = self.store.find_data(host, KIND, terms.clone(), 1).await?;
         if self.protects_deleted_names(host) {
-            others.extend(self.store.find_data(host, DELETED_NAME, terms, 1).await?);
+            let deleted = self.store.find_data(host, DELETED_NAME, terms, 1).await?;
+            others.extend(deleted.into_iter().filter(|(_, it)| it.name != name));
         }
         if is_taken || others.iter().any(|(other, _)| other != account) {
             return Err(BrokenSignupRule::Lookalike.into());

@@ -74,8 +74,8 @@ fn a_remote_report_about_a_local_account_is_forwarded_to_the_operators_by_s5() {
     assert!(receive(&about_others).is_none());
     let in_block = about_others.replace("example.net", "montague.lit");
     let alone = "<report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'>\
-                 <jid xmlns='urn:xmpp:jid:0'>romeo@montague.lit</jid></report>";
-    for payload in [&in_block, alone] {
+                 <jid xmlns='urn:xmpp:jid:0'>juliet@montague.lit</jid></report>";
+    for (payload, name) in [(in_block.as_str(), "romeo"), (alone, "juliet")] {
         let sent = receive(payload).unwrap();
         let [message] = &sent[..] else {
             panic!("{sent:?}")
@@ -85,11 +85,12 @@ fn a_remote_report_about_a_local_account_is_forwarded_to_the_operators_by_s5() {
         let body = message.child("body", ns::CLIENT).unwrap().unwrap();
         assert_eq!(
             body.text(),
-            "example.net reports romeo@montague.lit: urn:xmpp:reporting:spam"
+            format!("example.net reports {name}@montague.lit: urn:xmpp:reporting:spam")
         );
     }
     let counted = "rookery_abuse_reports_received_total{reason=\"spam\"} 2\n";
     assert!(fixture.metrics.render().contains(counted));
+    assert!(receive(alone).unwrap().is_empty());
 }
 
 #[test]
