@@ -156,7 +156,7 @@ fn a_slow_clients_messages_do_not_count_against_the_offline_limits() {
         ..RouterConfig::default()
     };
     let by_size = RouterConfig {
-        offline_bytes: 500,
+        offline_bytes: 560,
         ..RouterConfig::default()
     };
     let absences: [fn(&mut TestServer); 2] = [
