@@ -29,10 +29,10 @@ pub struct StoreIdentity {
     /// When the store was adopted although it was empty or partly restored, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emptied_at: Option<u64>,
-    /// When a copy or a restore last filled this store, in Unix milliseconds; 0 if none has. It tells the store from its
-    /// predecessor, which has the same keys.
-    #[serde(default)]
-    pub filled_at: u64,
+    /// When a copy or a restore last filled this store, in Unix milliseconds. It tells the store from its predecessor,
+    /// which has the same keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filled_at: Option<u64>,
     /// The fields of later versions, which an update keeps.
     #[serde(flatten)]
     unknown: serde_json::Map<String, serde_json::Value>,
@@ -49,7 +49,7 @@ impl StoreIdentity {
             restoring: None,
             last_backup: 0,
             emptied_at: None,
-            filled_at: 0,
+            filled_at: None,
             unknown: serde_json::Map::new(),
         })
     }

@@ -33,7 +33,7 @@ pub struct Attachment {
     pub generation: u64,
     /// The count of the last heartbeat that the node has seen.
     pub heartbeat: u64,
-    /// The store's [`StoreIdentity::filled_at`]; `u64::MAX` once the node has served the embedded store instead.
+    /// The store's [`StoreIdentity::filled_at`], or 0; `u64::MAX` once the node has served the embedded store instead.
     #[serde(default)]
     pub filled_at: u64,
 }
@@ -42,7 +42,7 @@ impl Attachment {
     /// Whether the node has moved on from this store, and nobody has adopted or refilled it since.
     fn has_left(&self, store: &StoreIdentity) -> bool {
         store.fingerprint == self.fingerprint
-            && store.filled_at < self.filled_at
+            && store.filled_at.unwrap_or(0) < self.filled_at
             && store.generation <= self.generation
     }
 }
@@ -272,7 +272,7 @@ mod tests {
         let adopted = store(|it| it.identity = Some(identity(1, 11)));
         assert_eq!(adopted.mismatch(&volume), None);
         // A point-in-time restore of the current store is no former store.
-        let earlier = store(|it| it.identity.as_mut().unwrap().filled_at = 10);
+        let earlier = store(|it| it.identity.as_mut().unwrap().filled_at = Some(10));
         assert_eq!(earlier.mismatch(&volume), None);
     }
 

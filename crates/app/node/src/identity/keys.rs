@@ -121,7 +121,7 @@ impl KeyStore {
             let mut identity = stored.unwrap_or_else(|| new.clone()).with_keys_of(&new);
             (identity.restoring, identity.emptied_at) = (restoring, None);
             identity.last_backup = restoring.unwrap_or(identity.last_backup);
-            identity.filled_at = now;
+            identity.filled_at = Some(now);
             Some(identity.next_generation(now))
         })
         .await?;

@@ -284,7 +284,7 @@ impl StartupCheck<'_> {
             writer,
             fingerprint: identity.fingerprint.clone(),
             generation: identity.generation,
-            filled_at: identity.filled_at,
+            filled_at: identity.filled_at.unwrap_or(0),
             heartbeat,
         })
     }
