@@ -10,8 +10,8 @@ use crate::sections::RookeryConfig;
 
 /// The settings that name a directory with data.
 const DIRECTORIES: [&str; 3] = ["data_dir", "uploads.directory", "backup.directory"];
-/// The names of the keys that name files, apart from those that end in `_file`.
-const FILES: [&str; 10] = [
+/// The names of the keys that name files, apart from `tls.key` and those that end in `_file`.
+const FILES: [&str; 9] = [
     "authorities",
     "block_lists",
     "ca",
@@ -20,14 +20,16 @@ const FILES: [&str; 10] = [
     "client_crl",
     "dnssec_keys",
     "file",
-    "key",
     "socket",
 ];
 
 /// Whether the setting is a path, or a list of paths.
 pub(crate) fn is_path(setting: &str) -> bool {
     let name = setting.rsplit('.').next().unwrap_or_default();
-    DIRECTORIES.contains(&setting) || FILES.contains(&name) || name.ends_with("_file")
+    DIRECTORIES.contains(&setting)
+        || FILES.contains(&name)
+        || name.ends_with("_file")
+        || setting.ends_with("tls.key")
 }
 
 /// Resolves the default `data_dir` and the paths that `file` has set. Environment variables are left as they are.
