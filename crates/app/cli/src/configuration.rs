@@ -69,6 +69,21 @@ pub(crate) fn for_store(file: Option<PathBuf>) -> Result<RookeryConfig, CliError
     })
 }
 
+/// Fails if nothing names a server, and no development server has run here. A command would create a store that nobody serves.
+pub(crate) fn require_server(file: Option<&Path>) -> Result<(), CliError> {
+    let sources = given(file.map(Path::to_owned));
+    let data = RookeryConfig::default().data_dir;
+    let is_named = sources.file().is_some()
+        || (sources.variables.iter()).any(|(name, _)| name.starts_with("ROOKERY_"));
+    if is_named || data.exists() || is_installed() {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!(
+        "there is no configuration file, and no development server's {}; name a file with --config",
+        data.display()
+    )))
+}
+
 /// Recommends the public preset if a host has open registration, and no preset was chosen for it.
 pub(crate) fn preset_advice(config: &RookeryConfig) -> Option<String> {
     let mut open = config.host.iter().filter(|host| {
@@ -103,6 +118,11 @@ fn load_if(
         output::print_error(&format!("warning: {problem}"));
     }
     Ok(config)
+}
+
+fn is_installed() -> bool {
+    // A file that this user may not see is there, and loading it reports that.
+    Path::new(INSTALLED_FILE).try_exists().unwrap_or(true)
 }
 
 fn is_installed_file(file: Option<&Path>) -> bool {
@@ -144,10 +164,8 @@ fn with_installed_file(file: Option<PathBuf>) -> ConfigSources {
     let accounts = DataDirectory::at(&defaults.data_dir).development_accounts();
     let is_development = accounts.exists() || defaults.admin_socket().exists();
     let names_store = variables().any(|it| it == "ROOKERY_STORE_KIND");
-    // A file that this user may not see is there, and loading it reports that.
-    let is_installed = Path::new(INSTALLED_FILE).try_exists().unwrap_or(true);
     let data = defaults.data_dir.display();
-    match (is_installed, is_development) {
+    match (is_installed(), is_development) {
         (true, false) => sources.file = Some(INSTALLED_FILE.into()),
         (true, true) => output::print_error(&format!(
             "note: this is for the development server in {data}; for the installed one, add --config {INSTALLED_FILE}"

@@ -214,11 +214,27 @@ fn dispatch(matches: &ArgMatches) -> Result<(), CliError> {
         );
     };
     let format = matches.get_one("output").copied().unwrap_or_default();
-    let config = for_server(matches.get_one("config").cloned())?;
+    let file = matches.get_one::<PathBuf>("config").cloned();
+    configuration::require_server(file.as_deref())?;
+    let config = for_server(file)?;
     generated::execute(operation, arguments, &config, format)
 }
 
 impl CliCommand {
+    /// Whether the command may create the store.
+    fn creates_store(&self) -> bool {
+        match self {
+            Self::Backup(command) => matches!(command, backup::BackupCommand::Restore(_)),
+            Self::Import(arguments) => arguments.writes(),
+            Self::Store(command) => matches!(
+                command,
+                store::StoreCommand::Adopt { .. } | store::StoreCommand::RotateTokenKey { .. }
+            ),
+            Self::User(_) | Self::Room(_) => true,
+            _ => false,
+        }
+    }
+
     /// Whether the command can print JSON for `--output json`.
     fn has_json(&self) -> bool {
         match self {
@@ -250,6 +266,9 @@ fn execute(cli: Cli) -> Result<(), CliError> {
         return Err(CliError::Usage(
             "this command has no --output json".to_owned(),
         ));
+    }
+    if chosen.creates_store() {
+        configuration::require_server(file.as_deref())?;
     }
     match chosen {
         CliCommand::Serve => Ok(rookery_node::serve(to_serve(file)?)?),

@@ -435,3 +435,14 @@ fn a_file_names_the_same_store_in_every_directory() {
     );
     assert!(!server.run(&["user", "list"]).out.contains("bob"));
 }
+
+#[test]
+fn a_command_creates_no_store_where_nothing_names_a_server() {
+    let empty = WorkDir(tempfile::tempdir().unwrap());
+    // On a machine with the Debian package, these reach the installed server, and change nothing.
+    for line in ["user list", "token list", "backup restore missing"] {
+        let result = empty.run(&line.split(' ').collect::<Vec<_>>());
+        let data = empty.path().join("rookery-data");
+        assert!(!data.exists(), "{line}: {result:?}");
+    }
+}

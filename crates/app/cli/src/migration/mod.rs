@@ -235,6 +235,10 @@ fn translate_config(file: &Path, format: OutputFormat) -> Result<(), CliError> {
 }
 
 impl ImportArgs {
+    pub(crate) fn writes(&self) -> bool {
+        self.command.is_none() && !self.dry_run
+    }
+
     fn state_file(&self, config: &RookeryConfig) -> PathBuf {
         self.state
             .clone()

@@ -63,7 +63,11 @@ async fn operations(server: &Server) -> Vec<(String, bool, Vec<String>)> {
         (
             name,
             true,
-            fields.as_object().unwrap().keys().cloned().collect(),
+            fields
+                .as_object()
+                .into_iter()
+                .flat_map(|it| it.keys().cloned())
+                .collect(),
         )
     };
     document["paths"]
