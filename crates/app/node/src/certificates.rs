@@ -1,5 +1,6 @@
 //! Loads the configured certificates, or a development certificate.
 
+use std::io::ErrorKind;
 use std::slice;
 use std::sync::Arc;
 
@@ -18,6 +19,43 @@ use rookery_config::RookeryConfig;
 
 /// Maximum stored hosts that the development certificate names. Clients refuse a very large certificate.
 const MAX_DEVELOPMENT_NAMES: usize = 100;
+
+/// The key of the development CA, in the TLS directory.
+const CA_KEY: &str = "ca-key.pem";
+
+impl DataDirectory {
+    /// Reads the key of the development CA, if there is one.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn ca_key(&self) -> Result<Option<Vec<u8>>, NodeError> {
+        let path = self.tls().join(CA_KEY);
+        match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read
+                .map(Some)
+                .map_err(|source| NodeError::File { path, source }),
+        }
+    }
+
+    /// Replaces the key of the development CA. The next start issues the certificates with it.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub fn replace_ca_key(&self, key: &[u8]) -> Result<(), NodeError> {
+        if self.ca_key()?.as_deref() == Some(key) {
+            return Ok(());
+        }
+        Self::prepare(&self.tls())?;
+        let path = self.tls().join("ca.pem");
+        match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != ErrorKind::NotFound => {
+                Err(NodeError::File { path, source })
+            }
+            _ => crate::directory::write_private(&self.tls().join(CA_KEY), key),
+        }
+    }
+}
 
 /// Loads the certificates of the file's hosts. A host without a configured certificate gets a development certificate.
 pub(crate) fn load(

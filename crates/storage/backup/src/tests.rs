@@ -157,6 +157,7 @@ pub(crate) async fn written(
         created_at: 1_700_000_000_000,
         version: "0.1.0".to_owned(),
         secret: vec![1; 32],
+        ..BackupHeader::default()
     };
     create(source, heading, Vec::new(), |_| ()).await
 }

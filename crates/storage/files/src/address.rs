@@ -93,10 +93,11 @@ impl UploadUrlSecret {
         half.unwrap_or_default()
     }
 
-    /// The name of the file that marks a directory or bucket as this installation's.
+    /// The path of the file that marks a directory or bucket as this installation's. It looks like an account's folder,
+    /// so that it is lost with those.
     pub(crate) fn marker(&self) -> String {
         let id = HEXLOWER.encode(&self.truncated_hash(&[b"marker"]));
-        format!("rookery-{id}.marker")
+        format!("{id}/rookery.marker")
     }
 
     /// Computes the keyed hash that stands for an account in file paths.

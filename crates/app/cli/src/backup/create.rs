@@ -203,7 +203,15 @@ impl<'a> BackupJob<'a> {
         let into = place.begin().map_err(|error| place.unwritable(&error))?;
         let key_store = self.store.keys(self.config, &self.directory)?;
         let before = generation(&key_store).await?;
+        // Each node of a cluster has its own CA.
+        let ca_key = self
+            .directory
+            .ca_key()?
+            .filter(|_| self.config.cluster.listen.is_none());
+        let ca_key = ca_key.map(|it| key_store.wrapping().wrap(&it)).transpose();
         let heading = BackupHeader {
+            ca_key: ca_key.map_err(NodeError::from)?.unwrap_or_default(),
+            has_lost_uploads: matches!(self.uploads, BackupUploads::Lost),
             created_at: self.started,
             version: build::VERSION.to_owned(),
             secret: self

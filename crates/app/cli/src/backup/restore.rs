@@ -81,6 +81,7 @@ pub(super) fn execute(
     let job = RestoreJob::verified(backup, config, scope, format)?;
     // The file may be root's, but what the restore writes must be the server's. Only new threads switch users too.
     let reader = job.backup.place.open()?;
+    let has_lost_uploads = reader.heading().has_lost_uploads;
     store::prepare_as_owner(config)?;
     let runtime = &rookery_node::control_runtime(config)?;
     let mut host_settings = HostSettings::NoneMissing;
@@ -110,7 +111,14 @@ pub(super) fn execute(
         restored,
         host_settings,
     };
-    report.conclude(format)
+    report.conclude(format)?;
+    if has_lost_uploads {
+        return Err(CliError::Partial(format!(
+            "the uploaded files were lost before {} was made: get them from an earlier backup with --only-uploads",
+            job.backup.name
+        )));
+    }
+    Ok(())
 }
 
 // === impl RestoreArgs ===
@@ -216,8 +224,15 @@ impl<'a> RestoreJob<'a> {
         } else {
             import.await?
         };
-        key_store.install(&keys, None).await?;
         let is_cluster = self.config.cluster.listen.is_some();
+        if !heading.ca_key.is_empty() && !is_cluster {
+            let key = key_store
+                .wrapping()
+                .unwrap(&heading.ca_key)
+                .map_err(NodeError::from)?;
+            DataDirectory::at(&self.config.data_dir).replace_ca_key(&key)?;
+        }
+        key_store.install(&keys, None).await?;
         if !self.summary.has_uploads && self.config.uploads.has_store(is_cluster) {
             output::print_error(
                 "note: this backup has no uploaded files, so links work only if the upload directory or bucket still has them",

@@ -67,6 +67,26 @@ async fn generations_are_pruned_by_series_and_the_latest_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn clients_trust_the_development_certificate_after_a_restore() {
+    let mut server = Server::start(options("")).await.unwrap();
+    let (backup, trust) = (
+        server.directory().join("backup"),
+        server.trust(&[]).unwrap(),
+    );
+    done(&server, &["backup", "create", backup.to_str().unwrap()]);
+    server.terminate().await.unwrap();
+    fs::remove_dir_all(server.data()).unwrap();
+    // The new installation has a CA of its own.
+    server.restart().await.unwrap();
+    server.terminate().await.unwrap();
+    done(&server, &["backup", "restore", backup.to_str().unwrap()]);
+    server.restart().await.unwrap();
+    let mut client = rookery_testkit::Client::connect(server.c2s).await.unwrap();
+    client.open("localhost").await.unwrap();
+    client.start_tls(&trust, "localhost").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_loss_of_any_kind_of_data_is_noticed() {
     let server = Server::start(options("")).await.unwrap();
     let backup = server.directory().join("backup");

@@ -78,6 +78,7 @@ impl Place {
             created_at: time(backup.day),
             version: "0.2.0".to_owned(),
             secret: if backup.is_foreign { vec![7; 32] } else { own },
+            ..BackupHeader::default()
         };
         let generation = Generation::new("daily".parse().unwrap(), header.created_at);
         let name = generation.outdated(backup.is_outdated).name();

@@ -95,8 +95,8 @@ async fn a_restore_that_restores_nothing_is_refused() {
         "no such host",
     );
 
-    reinstall(&server, &["carol"]);
-    done(&server, &words("user delete carol@localhost"));
+    reinstall(&server, &[]);
+    done(&server, &words("user list localhost"));
     let empty = server.directory().join("empty");
     let file = empty.to_str().unwrap();
     done(&server, &["backup", "create", file]);

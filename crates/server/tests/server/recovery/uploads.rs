@@ -70,13 +70,38 @@ async fn lost_files_are_reported_until_they_are_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restoring_a_backup_from_after_the_loss_is_no_full_success() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = options(&backups_in(folder.path()));
+    let mut server = Server::start(settings).await.unwrap();
+    upload(&server).await;
+    unmount(&server);
+    assert_eq!(create(&server, "--keep 1").0, 5);
+    server.terminate().await.unwrap();
+    fs::remove_dir_all(server.data()).unwrap();
+    let (code, text) = run(&server, &words("backup restore --from latest"));
+    assert!(
+        code == 5 && text.contains("--only-uploads"),
+        "{code} {text}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_accepted_loss_leaves_the_last_backup_with_the_files() {
     let folder = tempfile::tempdir().unwrap();
     let settings = options(&backups_in(folder.path()));
     let server = Server::start(settings).await.unwrap();
     let link = upload(&server).await;
     let (_, good) = create(&server, "--keep 1");
-    unmount(&server);
+    // Only the folders are lost.
+    let entries = fs::read_dir(server.data().join("uploads")).unwrap();
+    for path in entries
+        .map(|it| it.unwrap().path())
+        .filter(|it| it.is_dir())
+    {
+        fs::remove_dir_all(path).unwrap();
+    }
+    assert_eq!(download(&server, &link).await, 503);
     done(&server, &words("file accept-loss"));
     assert_eq!(download(&server, &link).await, 404);
     // Names have whole seconds.

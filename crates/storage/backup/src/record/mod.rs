@@ -19,6 +19,10 @@ pub struct BackupHeader {
     pub version: String,
     /// The server's keys in their stored form. Upload links and login tokens stay valid only if they are restored.
     pub secret: Vec<u8>,
+    /// The key of the server's development CA, wrapped like `secret`; empty if there is none.
+    pub ca_key: Vec<u8>,
+    /// Whether the backup has no uploaded files because the server had lost them.
+    pub has_lost_uploads: bool,
 }
 
 /// A record of a backup.
@@ -99,6 +103,10 @@ struct BackupHeaderProto {
     secret: Vec<u8>,
     #[prost(uint64, optional, tag = "4")]
     position: Option<u64>,
+    #[prost(bytes = "vec", tag = "5")]
+    ca_key: Vec<u8>,
+    #[prost(bool, tag = "6")]
+    has_lost_uploads: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -267,6 +275,8 @@ impl VersionedRecord for BackupRecord {
                 made: heading.created_at,
                 version: heading.version.clone(),
                 secret: heading.secret.clone(),
+                ca_key: heading.ca_key.clone(),
+                has_lost_uploads: heading.has_lost_uploads,
                 position: *position,
             }),
             Self::Rows {
@@ -311,6 +321,8 @@ impl VersionedRecord for BackupRecord {
                         created_at: heading.made,
                         version: heading.version,
                         secret: heading.secret,
+                        ca_key: heading.ca_key,
+                        has_lost_uploads: heading.has_lost_uploads,
                     },
                     heading.position,
                 ),
