@@ -96,11 +96,26 @@ impl AccountManager {
 }
 
 impl HostRecords<'_> {
-    /// Lists the localparts of the deleted accounts in order, with the time of the deletion. Omits the released ones.
-    pub async fn deleted_names(&self) -> Result<Vec<(String, u64)>, StoreError> {
-        let all = self.read::<Tombstone>(DELETED_NAME, None).await?;
-        let retired = all.into_iter().filter(|(_, it)| !it.is_released);
-        Ok(retired.map(|(name, it)| (name, it.cutoff.at)).collect())
+    /// Lists up to `limit` localparts after `after` that only a tombstone holds, in order, with the time of the deletion.
+    pub async fn deleted_names(
+        &self,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<(String, u64)>, StoreError> {
+        let mut all = self.read::<Tombstone>(DELETED_NAME, None).await?;
+        all.retain(|(name, it)| !it.is_released && name.as_str() > after);
+        let mut found = Vec::new();
+        for (name, tombstone) in all {
+            if found.len() == limit {
+                break;
+            }
+            // A tombstone stays when an operator or a restore brings the name back.
+            let account = BareJid::from_prepared(&format!("{name}@{}", self.host));
+            if !self.accounts.store.account_exists(&account).await? {
+                found.push((name, tombstone.cutoff.at));
+            }
+        }
+        Ok(found)
     }
 
     /// Lets users take the name of a deleted account. Returns false if no tombstone kept them from it.

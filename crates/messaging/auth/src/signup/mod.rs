@@ -134,6 +134,10 @@ impl AccountManager {
             }
         }
         rules.check_password(name, password)?;
+        // A name that cannot be had must not use up the caller's limit.
+        if signup.invitation.is_none() {
+            self.prepare_name(account, Claimant::User).await?;
+        }
         let check = (self.hooks()).check_registration(account.clone(), signup.address);
         check.await.map_err(SignupError::Check)
     }

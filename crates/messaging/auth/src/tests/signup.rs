@@ -134,8 +134,16 @@ async fn a_deleted_name_and_its_lookalikes_are_refused_until_it_is_released() {
         let account = jid(name);
         accounts.create(account.as_str(), "x".into()).await.unwrap();
         accounts.delete(account.as_str()).await.unwrap();
+        let signup = Signup {
+            account: account.clone(),
+            address: "192.0.2.1".parse().unwrap(),
+            invitation: None,
+        };
+        let (policy, admit) = (public(), || false);
         assert!(matches!(
-            sign_up(&accounts, name, "192.0.2.1").await,
+            accounts
+                .sign_up(&policy, signup, "word".into(), admit)
+                .await,
             Err(SignupError::Account(AccountError::Reserved))
         ));
         assert!(matches!(

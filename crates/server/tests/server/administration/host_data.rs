@@ -104,6 +104,8 @@ async fn only_operators_reuse_a_deleted_name([first, second, third]: [&Server; 3
     );
 
     run(second, "user add alice@localhost --password other-word");
+    let deleted = run(first, "name list localhost --deleted");
+    assert_eq!(column(&deleted["names"], "jid"), ["bob@localhost"]);
     run(second, "name release bob@localhost");
     assert_eq!(try_run(second, "name release bob@localhost").0, 3);
     assert!(

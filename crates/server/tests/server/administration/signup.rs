@@ -264,10 +264,15 @@ async fn a_page_replaces_in_band_registration_except_for_invitees() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_preset_nothing_is_limited_and_check_config_recommends_it() {
+async fn without_the_preset_only_lookalikes_are_refused_and_check_config_recommends_it() {
     let server = &Server::start(options("")).await.unwrap();
     let mut alice = online(server, "alice", "pc").await;
-    for name in ["\u{430}dmin", "a1ice", "c", "d"] {
+    for name in ["\u{430}dmin", "a1ice"] {
+        let (token, _) = invite(&mut alice).await;
+        let answer = register(server, 1, name, Some(&token)).await;
+        assert!(answer.contains("<error"), "{answer}");
+    }
+    for name in ["a", "b", "c", "d"] {
         let (token, page) = invite(&mut alice).await;
         let url = format!("/account/invitation?for=localhost&token={token}");
         assert_eq!((page, visit(server, &url, None).await.0), (None, 404));

@@ -110,9 +110,9 @@ async fn a_token_in_the_file_pauses_with_its_host_and_ends_with_the_erasure() {
         .replace("host = \"localhost\"", "host = \"Shop.Example\"");
     let server = Server::start(options).await.unwrap();
     for (command, is_usable) in [
-        ("add", true),
+        ("add --keep", true),
         ("remove", false),
-        ("add", true),
+        ("add --keep", true),
         ("remove --erase --yes", false),
         ("add", false),
     ] {

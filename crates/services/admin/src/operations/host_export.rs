@@ -172,7 +172,7 @@ async fn settings(cx: &OperationContext<'_>, host: &str) -> AdminResult<JsonFiel
         .map(|(name, _)| name)
         .collect();
     fields.insert("reserved_names".to_owned(), names);
-    let deleted = records.deleted_names().await?.into_iter();
+    let deleted = records.deleted_names("", usize::MAX).await?.into_iter();
     let deleted = deleted.map(|(name, _)| name).collect();
     fields.insert("deleted_names".to_owned(), deleted);
     let groups = records.groups().await?.into_iter().map(|(name, group)| {

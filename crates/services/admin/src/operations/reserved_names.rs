@@ -50,7 +50,9 @@ impl Operation for ListReservedNames {
         let host = cx.host(&self.host)?;
         let records = cx.accounts.host_records(host.domain());
         let mut found = if self.deleted {
-            let deleted = records.deleted_names().await?.into_iter();
+            let after = self.after.as_deref().unwrap_or_default();
+            let deleted = records.deleted_names(after, self.limit.count() + 1);
+            let deleted = deleted.await?.into_iter();
             let listed = |(name, since)| (name, NameReservation { since, until: None });
             deleted.map(listed).collect()
         } else {
