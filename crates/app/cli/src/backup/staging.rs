@@ -81,7 +81,7 @@ pub(super) fn contents(
     runtime: &Runtime,
 ) -> Result<(bool, bool), CliError> {
     let directory = DataDirectory::at(&config.data_dir);
-    runtime.block_on(StoreKindMark::new(config, &directory).check_embedded())?;
+    StoreKindMark::new(config, &directory).check_embedded()?;
     if !directory.store().exists() {
         return Ok((false, false));
     }

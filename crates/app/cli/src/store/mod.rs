@@ -129,15 +129,13 @@ pub(crate) fn import_target(stores: &OpenedStores) -> RestoreTarget<'_> {
 }
 
 /// Fails if the embedded store was never used, or does not fit `data_dir`. Creates nothing.
-async fn check_files_exist(config: &RookeryConfig) -> Result<(), CliError> {
+fn check_files_exist(config: &RookeryConfig) -> Result<(), CliError> {
     let directory = DataDirectory::at(&config.data_dir);
     if directory.store().try_exists().is_err() {
         // Reports why the directory cannot be used.
         DataDirectory::prepare(&config.data_dir)?;
     }
-    StoreKindMark::new(config, &directory)
-        .check_embedded()
-        .await?;
+    StoreKindMark::new(config, &directory).check_embedded()?;
     if directory.store().exists() {
         return Ok(());
     }
@@ -210,7 +208,7 @@ impl StoreReader {
     pub(crate) async fn open_existing(config: &RookeryConfig) -> Result<Self, CliError> {
         let directory = DataDirectory::at(&config.data_dir);
         if config.store.kind == StoreKind::Embedded {
-            check_files_exist(config).await?;
+            check_files_exist(config)?;
         }
         let reader = Self::open(config, &directory).await?;
         if let Err(error) = reader.check_is_used(config, &directory).await {

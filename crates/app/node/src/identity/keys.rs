@@ -89,7 +89,7 @@ impl KeyStore {
     /// Fails if the store has been emptied, is being restored, or lacks the data of the kind of store before it.
     pub async fn check(&self) -> Result<(), NodeError> {
         let Some(claims) = &self.claims else {
-            return self.mark.check_embedded().await;
+            return self.mark.check_embedded();
         };
         let state = StoreState::read(&**claims).await;
         let state = state.map_err(NodeError::Identity)?;

@@ -39,7 +39,7 @@ impl StoreKindMark {
     }
 
     /// Fails if the embedded store is configured, and the directory was last used with a shared store.
-    pub async fn check_embedded(&self) -> Result<(), NodeError> {
+    pub fn check_embedded(&self) -> Result<(), NodeError> {
         let other = self.left_for()?;
         other.map_or(Ok(()), |it| Err(StoreMismatch::OtherKind(it).into()))
     }
