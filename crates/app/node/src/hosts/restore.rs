@@ -18,6 +18,9 @@ use crate::{groups, service_names};
 /// Number of a host's own records that are written at a time.
 const BATCH: usize = 500;
 
+/// The kind of a host's groups, and the start of that of their members. One record stays when all groups are deleted.
+const GROUP: &str = "host.group";
+
 /// One host's settings and own records in a backup.
 #[derive(Debug)]
 pub struct TenantBackup {
@@ -96,9 +99,15 @@ impl TenantBackup {
         })
     }
 
-    /// Adds the host's own records to an entity that has outlived the host. A missing entity is left to the import.
-    async fn merge_own(&self, store: &dyn AccountDataStore) -> Result<(), StoreError> {
-        for records in self.own.chunks(BATCH) {
+    /// Adds the host's own records whose kind starts with `prefix` to its entity. A missing entity is left to the import.
+    async fn merge_own(
+        &self,
+        store: &dyn AccountDataStore,
+        prefix: &str,
+    ) -> Result<(), StoreError> {
+        let mut own = self.own.clone();
+        own.retain(|it| it.record.kind.starts_with(prefix));
+        for records in own.chunks(BATCH) {
             let update = AccountRecordUpdate {
                 account: BareJid::from_prepared(&self.host),
                 writes: records.iter().map(put).collect(),
@@ -161,8 +170,12 @@ impl TenantRestore {
         let was_served = Self::serves(config, stores, host).await?;
         let has_accounts = !store.list_accounts(host, Some(""), 1).await?.is_empty();
         let mut pending = Vec::new();
+        let entity = BareJid::from_prepared(host);
         if !has_accounts {
-            backup.merge_own(&*store).await?;
+            backup.merge_own(&*store, "").await?;
+        } else if store.read_data(&entity, GROUP, Some("")).await?.is_empty() {
+            // The host has had no groups, so none that was deleted returns.
+            backup.merge_own(&*store, GROUP).await?;
         }
         // A host in use must not get back a token that was revoked, or a suspension that was lifted.
         let (is_in_use, mut skips_settings) = (has_accounts && was_served, false);
