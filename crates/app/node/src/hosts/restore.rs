@@ -1,5 +1,6 @@
 //! Restores what a host owns besides its accounts: its entry in the catalog, its own records, and its services' domains.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rookery_config::RookeryConfig;
@@ -17,9 +18,14 @@ use crate::{groups, service_names};
 
 /// Number of a host's own records that are written at a time.
 const BATCH: usize = 500;
-
-/// The kind of a host's groups, and the start of that of their members. One record stays when all groups are deleted.
-const GROUP: &str = "host.group";
+/// The own records that a host with accounts gets back, if it has none of them. An invitation may have been revoked.
+const CONFIGURED_KINDS: [&str; 4] = [
+    "host.group",
+    "host.group_member",
+    "host.message",
+    "host.reserved_name",
+];
+const DELETED_NAME: &str = "host.deleted_name";
 
 /// One host's settings and own records in a backup.
 #[derive(Debug)]
@@ -99,18 +105,27 @@ impl TenantBackup {
         })
     }
 
-    /// Adds the host's own records whose kind starts with `prefix` to its entity. A missing entity is left to the import.
+    /// Adds the host's own records to an entity that has outlived the host. A missing entity is left to the import.
     async fn merge_own(
         &self,
         store: &dyn AccountDataStore,
-        prefix: &str,
+        has_accounts: bool,
     ) -> Result<(), StoreError> {
-        let mut own = self.own.clone();
-        own.retain(|it| it.record.kind.starts_with(prefix));
-        for records in own.chunks(BATCH) {
+        let host = BareJid::from_prepared(&self.host);
+        let stored = store.load_account(&host, &CONFIGURED_KINDS).await?;
+        let is_unconfigured = stored.is_none_or(|it| it.data.is_empty());
+        let deleted = store.read_data(&host, DELETED_NAME, None).await?;
+        let deleted: BTreeSet<_> = deleted.into_iter().map(|it| it.name).collect();
+        let is_missing = |it: &&RecordBackup| match it.record.kind.as_str() {
+            // A stored tombstone is at least as new as the backup's.
+            DELETED_NAME => !deleted.contains(&it.record.name),
+            kind => !has_accounts || is_unconfigured && CONFIGURED_KINDS.contains(&kind),
+        };
+        let missing: Vec<_> = self.own.iter().filter(is_missing).map(put).collect();
+        for writes in missing.chunks(BATCH) {
             let update = AccountRecordUpdate {
-                account: BareJid::from_prepared(&self.host),
-                writes: records.iter().map(put).collect(),
+                account: host.clone(),
+                writes: writes.to_vec(),
                 limit: u64::MAX,
             };
             store.update_data(update, WriteFencingToken::NONE).await?;
@@ -170,13 +185,7 @@ impl TenantRestore {
         let was_served = Self::serves(config, stores, host).await?;
         let has_accounts = !store.list_accounts(host, Some(""), 1).await?.is_empty();
         let mut pending = Vec::new();
-        let entity = BareJid::from_prepared(host);
-        if !has_accounts {
-            backup.merge_own(&*store, "").await?;
-        } else if store.read_data(&entity, GROUP, Some("")).await?.is_empty() {
-            // The host has had no groups, so none that was deleted returns.
-            backup.merge_own(&*store, GROUP).await?;
-        }
+        backup.merge_own(&*store, has_accounts).await?;
         // A host in use must not get back a token that was revoked, or a suspension that was lifted.
         let (is_in_use, mut skips_settings) = (has_accounts && was_served, false);
         for (kind, record) in backup.settings() {
