@@ -181,7 +181,7 @@ impl Dump<'_, '_> {
             let what = format!(
                 "dumps in {charset}, which replaces every emoji by `?`; dump again with --default-character-set=utf8mb4"
             );
-            self.scan.sink.report().lost(&what, 1, &self.file);
+            self.scan.sink.report().lost(&what, 1, self.file);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures_util::future::try_join_all;
-use rookery_testkit::{Cluster, Redis, Server, ServerOptions, TestCertificateAuthority};
+use rookery_testkit::{Client, Cluster, Redis, Server, ServerOptions, TestCertificateAuthority};
 use tokio::time::{Duration, Instant, sleep};
 
 /// The identity that a node has saved on disk.
@@ -229,6 +229,19 @@ async fn a_wrong_cluster_wrong_store_or_missing_raft_log_gives_a_helpful_error()
     );
 }
 
+/// Waits for at least ten rounds, and until `is_done`. In each round, Romeo sends Juliet a message if both are given.
+async fn chat_until(is_done: impl Fn() -> bool, mut clients: Option<[&mut Client; 2]>) {
+    for number in (0..).take_while(|it| *it < 10 || !is_done()) {
+        sleep(Duration::from_millis(20)).await;
+        if let Some([romeo, juliet]) = &mut clients {
+            let text = format!("{number}");
+            romeo.tell("juliet@localhost", &text).await.unwrap();
+            let heard = juliet.hear().await.unwrap();
+            assert_eq!(heard.child("body", "jabber:client").unwrap().text(), text);
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn a_ca_rotation_harms_nobody_and_cuts_off_a_node_that_misses_it() {
@@ -260,15 +273,8 @@ async fn a_ca_rotation_harms_nobody_and_cuts_off_a_node_that_misses_it() {
             for name in ["tls.key", "tls.crt", "ca.crt"] {
                 std::fs::rename(staged.path().join(name), directory.path().join(name)).unwrap();
             }
-            for number in (0..).take_while(|it| *it < 10 || reloads() == before) {
-                sleep(Duration::from_millis(20)).await;
-                if count == nodes.len() {
-                    let text = format!("{number}");
-                    romeo.tell("juliet@localhost", &text).await.unwrap();
-                    let heard = juliet.hear().await.unwrap();
-                    assert_eq!(heard.child("body", "jabber:client").unwrap().text(), text);
-                }
-            }
+            let clients = (count == nodes.len()).then_some([&mut romeo, &mut juliet]);
+            chat_until(|| reloads() != before, clients).await;
         }
     };
     deploy(3, &old, &[&old, &new]).await;

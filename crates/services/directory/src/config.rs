@@ -219,16 +219,21 @@ impl DirectoryConfig {
             self.ldap.validate()?;
         }
         if self.takes_tokens() {
-            self.jwt.validate()?;
-            // The provider's answers admit users (OpenID Connect Discovery §3, RFC 7662 §4).
-            let keycloak = self.keycloak.url.iter().map(|it| ("keycloak.url", it));
-            for (key, url) in self.jwt.provider_urls().chain(keycloak) {
-                require(
-                    is_protected(url, self.proxy.is_none()),
-                    key,
-                    "must be an https:// URL; http:// works only on loopback, without a proxy",
-                )?;
-            }
+            self.validate_token_provider()?;
+        }
+        Ok(())
+    }
+
+    fn validate_token_provider(&self) -> Result<(), DirectoryConfigError> {
+        self.jwt.validate()?;
+        // The provider's answers admit users (OpenID Connect Discovery §3, RFC 7662 §4).
+        let keycloak = self.keycloak.url.iter().map(|it| ("keycloak.url", it));
+        for (key, url) in self.jwt.provider_urls().chain(keycloak) {
+            require(
+                is_protected(url, self.proxy.is_none()),
+                key,
+                "must be an https:// URL; http:// works only on loopback, without a proxy",
+            )?;
         }
         Ok(())
     }

@@ -360,10 +360,7 @@ impl FileStore {
                     return Ok(Some(object.location));
                 }
                 if let Some(new) = retention.new_location(&file) {
-                    match store.rename(&object.location, &path(&new)).await {
-                        Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                        Err(error) => tracing::warn!(%error, "cannot rename an upload of an earlier release; will retry"),
-                    }
+                    rename(&*store, &object.location, &path(&new)).await;
                 }
                 Ok(None)
             }
@@ -433,6 +430,16 @@ pub(crate) fn store_error(error: io::Error) -> object_store::Error {
 
 fn path(place: &FileLocation) -> Path {
     Path::from_iter([place.owner.folder(), place.file()])
+}
+
+/// Renames an upload. A failure is only logged, because the next sweep retries.
+async fn rename(store: &dyn ObjectStore, from: &Path, to: &Path) {
+    match store.rename(from, to).await {
+        Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+        Err(error) => {
+            tracing::warn!(%error, "cannot rename an upload of an earlier release; will retry");
+        }
+    }
 }
 
 /// Removes old partial files left by a killed process. Their names end in `#` and a number.

@@ -1,8 +1,9 @@
 //! Tests of mutual TLS between cluster nodes.
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
+use rookery_lifecycle::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -187,7 +188,8 @@ async fn a_removed_ca_ends_connections_in_both_directions() {
 async fn an_expiring_certificate_ends_connections_in_both_directions() {
     let authority = Authority::new();
     let mut params = rcgen::CertificateParams::new([CLUSTER.to_owned()]).unwrap();
-    params.not_after = (SystemTime::now() + Duration::from_secs(3)).into();
+    let now = UNIX_EPOCH + Duration::from_millis(Clock::system().unix_millis());
+    params.not_after = (now + Duration::from_secs(3)).into();
     let node = node(&authority.sign(&params), &[&authority]);
     for refusal in refusals(&node, &node).await {
         let error = timeout(Duration::from_secs(30), refusal).await.unwrap();

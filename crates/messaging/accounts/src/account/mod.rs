@@ -29,6 +29,7 @@ mod bind;
 mod carbons;
 mod client_activity;
 mod contacts;
+mod dedup_ids;
 mod deliver;
 mod detached;
 mod durable;
@@ -79,9 +80,9 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
 use rookery_storage::{AccountAccess, StoredAccountState};
 
-pub use appending::DeduplicationIdGenerator;
 pub(crate) use contacts::DIRECTED;
 pub use contacts::removal_notice;
+pub use dedup_ids::DeduplicationIdGenerator;
 pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{

@@ -23,7 +23,7 @@ impl Account {
             return step.next_effects().bounce(request, Condition::Forbidden);
         }
         self.with_contacts(cx, step, |contacts, step| {
-            contacts.roster_request(request, cx, step)
+            contacts.roster_request(request, cx, step);
         });
     }
 

@@ -48,6 +48,27 @@ async fn seen_by_bob(server: &Server, alice: &mut Client, end: &str) -> [String;
     seen
 }
 
+/// Bob's nickname, his notification setting, and the reference that a message carries in this round.
+fn mention_style(round: usize) -> (&'static str, &'static str, &'static str) {
+    match round % 3 {
+        0 => ("bobby", "mentions", ""),
+        1 => ("other", "all", ""),
+        _ => (
+            "other",
+            "mentions",
+            "<reference xmlns='urn:xmpp:reference:0' type='mention' uri='xmpp:bob@localhost'/>",
+        ),
+    }
+}
+
+/// Previews a ban and confirms it.
+fn ban(api: &Server, account: &str) {
+    let line = format!("abuse ban {account}");
+    let preview = run(api, &line);
+    let token = preview["confirm"].as_str().unwrap();
+    run(api, &format!("{line} --confirm {token}"));
+}
+
 async fn take_back_mentions(api: &Server, other: &Server) {
     let routes = [
         "retract", "moderate", "erase", "lockdown", "ban", "delete", "clear", "destroy",
@@ -59,15 +80,7 @@ async fn take_back_mentions(api: &Server, other: &Server) {
             &format!("user add {author} --password {}", Server::PASSWORD),
         );
         run(api, &format!("room create {ROOM} --owner alice@localhost"));
-        let (nick, notify, reference) = match round % 3 {
-            0 => ("bobby", "mentions", ""),
-            1 => ("other", "all", ""),
-            _ => (
-                "other",
-                "mentions",
-                "<reference xmlns='urn:xmpp:reference:0' type='mention' uri='xmpp:bob@localhost'/>",
-            ),
-        };
+        let (nick, notify, reference) = mention_style(round);
         register(api, nick, notify).await;
         let ((mut alice, _), (mut eve, _)) = (join(api, "alice").await, join(other, route).await);
         let (fine, wrong) = (format!("bobby fine{round}"), format!("bobby wrong{round}"));
@@ -90,14 +103,7 @@ async fn take_back_mentions(api: &Server, other: &Server) {
             }
             "erase" => command(format!("room erase {ROOM} {author}")),
             "lockdown" => command(format!("room lockdown {ROOM} --erase-minutes 5")),
-            "ban" => {
-                let line = format!("abuse ban {author}");
-                let preview = run(api, &line);
-                command(format!(
-                    "{line} --confirm {}",
-                    preview["confirm"].as_str().unwrap()
-                ));
-            }
+            "ban" => ban(api, &author),
             "delete" => {
                 command(format!("user delete {author}"));
                 while run(api, &format!("message list {ROOM}"))

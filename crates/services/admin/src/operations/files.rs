@@ -122,6 +122,10 @@ impl Operation for DeleteFile {
 /// Continue without the files that the upload directory or bucket has lost.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[expect(
+    clippy::empty_structs_with_brackets,
+    reason = "serde reads a JSON object only into braces"
+)]
 pub(super) struct AcceptFileLoss {}
 
 impl Operation for AcceptFileLoss {

@@ -280,16 +280,8 @@ impl AbuseReportsState {
         } else if novelty == Novelty::New {
             let writer = self.writer.clone();
             let task = async move {
-                let account = BareJid::from_prepared(&record.reported);
-                let written = async {
-                    if writer.store.credentials(&account).await?.is_some()
-                        || writer.accounts.was_deleted(&account).await?
-                    {
-                        writer.write(record, days).await?;
-                    }
-                    Ok::<_, StoreError>(())
-                };
-                written.await.unwrap_or_else(|error| writer.failed(&error));
+                let written = writer.write_if_account_known(record, days).await;
+                written.unwrap_or_else(|error| writer.failed(&error));
             };
             let spawned = self.scope.spawn("abuse report", task);
             spawned.unwrap_or_else(|error| self.writer.failed(&error));

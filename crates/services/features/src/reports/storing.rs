@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rookery_auth::AccountManager;
+use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::reports::AbuseReport;
 use rookery_storage::{
@@ -44,6 +45,21 @@ pub(super) enum Novelty {
 }
 
 impl ReportWriter {
+    /// Stores a report if the reported account exists or was deleted.
+    pub(super) async fn write_if_account_known(
+        &self,
+        report: AbuseReport,
+        days: u32,
+    ) -> Result<(), StoreError> {
+        let account = BareJid::from_prepared(&report.reported);
+        if self.store.credentials(&account).await?.is_some()
+            || self.accounts.was_deleted(&account).await?
+        {
+            self.write(report, days).await?;
+        }
+        Ok(())
+    }
+
     /// Stores a report, or adds its messages to the stored one of the same pair. Returns whether there was none.
     pub(super) async fn write(&self, report: AbuseReport, days: u32) -> Result<bool, StoreError> {
         let (owner, (kind, name)) = (report.owner(), report.key());

@@ -25,6 +25,19 @@ impl LoadedRoom {
         RoomActionAfterWrite::Archive(request, ArchiveView { sees_jids, until })
     }
 
+    /// Builds the mention notification for absent users, and records its recipients.
+    fn notify_absent(
+        &mut self,
+        stanza: &Stanza,
+        to: Vec<Jid>,
+        row: Option<StoredMessageId>,
+        now: u64,
+    ) -> RoomActionAfterWrite {
+        self.publishing.notified.clone_from(&to);
+        self.publishing.notified_of = row;
+        RoomActionAfterWrite::Many(self.room.mention_notification(stanza, now), to)
+    }
+
     pub(super) fn apply_effect(
         &mut self,
         effect: RoomEffect,
@@ -65,12 +78,7 @@ impl LoadedRoom {
             RoomEffect::FollowerRefused => out.push(followers(FollowerOutput::Refused)),
             RoomEffect::NotifyAbsent(mut stanza, to) => {
                 add_id(&mut stanza);
-                self.publishing.notified.clone_from(&to);
-                self.publishing.notified_of = row;
-                out.push(RoomActionAfterWrite::Many(
-                    self.room.mention_notification(&stanza, now),
-                    to,
-                ));
+                out.push(self.notify_absent(&stanza, to, row, now));
             }
             RoomEffect::History(to, wanted) => {
                 let earlier = self.room.history_for_join(wanted).into_iter();

@@ -12,6 +12,17 @@ use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
+/// Parses the only child of an IQ request.
+fn request_payload(stanza: &Stanza) -> Result<Element, Box<StanzaError>> {
+    let [name] = stanza.names() else {
+        return refuse(Condition::BadRequest);
+    };
+    match stanza.child(name.name(), name.namespace()) {
+        Ok(Some(payload)) => Ok(payload),
+        Ok(None) | Err(_) => refuse(Condition::BadRequest),
+    }
+}
+
 impl Room {
     pub(super) fn handle_iq(
         &mut self,
@@ -26,11 +37,7 @@ impl Room {
             return Ok(()); // The room sends no requests, so this is unsolicited.
         };
         let bad = || StanzaError::from(Condition::BadRequest);
-        let [name] = stanza.names() else {
-            return refuse(Condition::BadRequest);
-        };
-        let payload = stanza.child(name.name(), name.namespace());
-        let payload = payload.ok().flatten().ok_or_else(bad)?;
+        let payload = request_payload(stanza)?;
         let is_set = kind == IqType::Set;
         let answer = match (payload.name(), payload.namespace()) {
             ("query", ns::ADMIN) if is_set => {

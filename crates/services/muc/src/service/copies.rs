@@ -147,11 +147,12 @@ impl RoomStore {
             };
             let page = self.log.scan(account, scan, PAGE_SIZE, PAGE_BYTES).await?;
             for row in &page.rows {
-                if let Some(tombstone) = withdrawal.tombstone(row) {
-                    self.log.replace(account, row.id, tombstone.into()).await?;
-                    if are_owed {
-                        self.log.confirm(account, vec![row.id]).await?;
-                    }
+                let Some(tombstone) = withdrawal.tombstone(row) else {
+                    continue;
+                };
+                self.log.replace(account, row.id, tombstone.into()).await?;
+                if are_owed {
+                    self.log.confirm(account, vec![row.id]).await?;
                 }
             }
             match page.rows.last() {
@@ -218,10 +219,8 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn copies_are_found_by_a_foreign_id_or_an_author_once_no_notification_is_in_flight() {
-        let [room, bob] =
-            ["cave@rooms.example", "bob@example.com"].map(|it| BareJid::parse(it).unwrap());
+    /// A store in which Bob has undelivered copies of two messages that Eve sent to the room.
+    async fn store_with_two_copies(room: &BareJid, bob: &BareJid) -> RoomStore {
         let store = RoomStore {
             store: Arc::new(MemoryStore::new()),
             log: Arc::new(MemoryMessageLog::new()),
@@ -235,7 +234,7 @@ mod tests {
             );
             let (message, mut payload) = (Stanza::parse_trusted(xml.into()).unwrap(), Vec::new());
             EventNode::Messages
-                .wrap(&message, "w", &bob)
+                .wrap(&message, "w", bob)
                 .write(&mut payload);
             let copy = MessageToStore {
                 ingress: StanzaDedupId { session: 1, count },
@@ -251,6 +250,14 @@ mod tests {
                 .await
                 .unwrap();
         }
+        store
+    }
+
+    #[tokio::test]
+    async fn copies_are_found_by_a_foreign_id_or_an_author_once_no_notification_is_in_flight() {
+        let [room, bob] =
+            ["cave@rooms.example", "bob@example.com"].map(|it| BareJid::parse(it).unwrap());
+        let store = store_with_two_copies(&room, &bob).await;
         let copies = store.log.read_owed(&bob, None, 9).await.unwrap();
         let erased = [MessageRow {
             foreign_id: ForeignArchiveId::parse("1"),

@@ -107,13 +107,12 @@ impl MucService {
         }
         while left.is_some() {
             let progress = async {
-                loop {
+                let mut now = left;
+                while now == left {
                     sleep(POLL_INTERVAL).await;
-                    match oldest().await {
-                        Ok(now) if now == left => {}
-                        changed => return changed,
-                    }
+                    now = oldest().await?;
                 }
+                Ok::<_, StoreError>(now)
             };
             left = (timeout(REQUEST_TIMEOUT, progress).await)
                 .map_err(|_| RoomAdminError::TimedOut)??;

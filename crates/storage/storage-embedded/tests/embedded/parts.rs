@@ -75,9 +75,9 @@ async fn each_loss_is_refused_until_it_is_accepted() {
     let losses: [fn(&Path); 12] = [
         |it| fs::remove_dir_all(it.join("messages")).unwrap(),
         |it| {
-            segments(it)
-                .iter()
-                .for_each(|it| fs::remove_file(it).unwrap())
+            for segment in segments(it) {
+                fs::remove_file(segment).unwrap();
+            }
         },
         |it| fs::remove_file(&segments(it)[0]).unwrap(),
         |it| fs::write(&segments(it)[1], "").unwrap(),

@@ -9,6 +9,7 @@ use rookery_stanza::{Jid, MessageType, StanzaType};
 
 use super::{RoomActorEvent, RoomActorState};
 use crate::home::RoomActionAfterWrite;
+use crate::room::{CopyHolders, DeletedAuthor};
 
 impl RoomActorState {
     /// Performs one of the room's actions, after the room's changes were stored. Returns the stanzas to send; an action
@@ -20,12 +21,6 @@ impl RoomActorState {
         output: &mut ServiceOutput<Self>,
     ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
-        let holders = || {
-            self.home
-                .as_ref()
-                .map(|it| it.copy_holders())
-                .unwrap_or_default()
-        };
         match out {
             RoomActionAfterWrite::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
             RoomActionAfterWrite::Many(stanza, to) => {
@@ -43,7 +38,7 @@ impl RoomActorState {
                 });
             }
             RoomActionAfterWrite::Moderate(retraction, moderation) => {
-                let ((context, room), holders) = (task(), holders());
+                let ((context, room), holders) = (task(), self.copy_holders());
                 output.spawn(async move {
                     let id = retraction.id.clone();
                     let found = context.store.retract(&room, retraction, &holders).await;
@@ -51,7 +46,7 @@ impl RoomActorState {
                 });
             }
             RoomActionAfterWrite::Erase(erasure) => {
-                let ((context, room), holders) = (task(), holders());
+                let ((context, room), holders) = (task(), self.copy_holders());
                 output.spawn(async move {
                     let erased = (context.store).erase(
                         &room,
@@ -63,19 +58,10 @@ impl RoomActorState {
                 });
             }
             RoomActionAfterWrite::EraseDeleted(author) => {
-                let (queue, context) =
-                    (Arc::clone(&self.deleted_authors), Arc::clone(&self.context));
-                let erased = queue.erase(
-                    context,
-                    self.handle.clone(),
-                    author,
-                    holders(),
-                    permit.cloned(),
-                );
-                output.spawn(erased.map(|()| None));
+                self.erase_deleted(author, permit, output);
             }
             RoomActionAfterWrite::Clear(until) => {
-                let ((context, room), holders) = (task(), holders());
+                let ((context, room), holders) = (task(), self.copy_holders());
                 output.spawn(async move {
                     if let Err(error) = context.store.clear(&room, until, &holders).await {
                         tracing::warn!(%room, %error, "cannot clear the room's archive; the requester gets an error");
@@ -91,6 +77,31 @@ impl RoomActorState {
             RoomActionAfterWrite::Followers(_) => {}
         }
         None
+    }
+
+    fn copy_holders(&self) -> CopyHolders {
+        self.home
+            .as_ref()
+            .map(|it| it.copy_holders())
+            .unwrap_or_default()
+    }
+
+    /// Erases the messages of a deleted account in a spawned task.
+    fn erase_deleted(
+        &self,
+        author: DeletedAuthor,
+        permit: Option<&FlowControlPermit>,
+        output: &mut ServiceOutput<Self>,
+    ) {
+        let (queue, context) = (Arc::clone(&self.deleted_authors), Arc::clone(&self.context));
+        let erased = queue.erase(
+            context,
+            self.handle.clone(),
+            author,
+            self.copy_holders(),
+            permit.cloned(),
+        );
+        output.spawn(erased.map(|()| None));
     }
 
     /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.

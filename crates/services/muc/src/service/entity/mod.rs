@@ -3,6 +3,7 @@
 //! the room's stanzas.
 
 mod actions;
+mod new_room;
 mod traffic;
 
 use std::hash::{BuildHasher, RandomState};
@@ -33,8 +34,7 @@ use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
 use crate::room::RoomInputOutcome;
-use crate::room::followers::creates_room;
-use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
+use crate::room::{MessageErasureRequest, ModerationRequest, record};
 
 /// Delay between a room's broadcast and the store write that records its delivery. After a crash,
 /// the room resends roughly the stanzas of the last such interval.
@@ -86,36 +86,6 @@ pub(super) enum RoomActorEvent {
 }
 
 impl RoomActorState {
-    /// Prepares a room if the stanza is a join, a subscription or an owner's request from a user who may create rooms.
-    fn create(&self, stanza: &Stanza) -> Result<Box<LoadedRoom>, Condition> {
-        let is_form = stanza.kind.is_request() && stanza.has("query", crate::ns::OWNER);
-        if !is_join(stanza) && !creates_room(stanza) && !is_form {
-            return Err(Condition::ItemNotFound);
-        }
-        if self.handle.entity().as_jid().has_extended_localpart() {
-            return Err(Condition::JidMalformed);
-        }
-        let from = stanza.from.as_ref();
-        let may_create = |from| {
-            self.context
-                .shared
-                .may_create(from, self.handle.entity().domain())
-        };
-        if self.is_creation_refused || !from.is_some_and(may_create) {
-            return Err(if is_form {
-                Condition::ItemNotFound
-            } else {
-                Condition::NotAllowed
-            });
-        }
-        let mut room = Room::with_default_options(
-            self.handle.entity().clone(),
-            Arc::clone(&self.context.shared_config),
-        );
-        room.created = self.context.shared.clock.unix_millis();
-        Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
-    }
-
     /// Lists the changes of steps that no stanza has caused, if the hooks want events.
     fn with_changes(&self, mut steps: Vec<RoomWritesAndActions>) -> Vec<RoomWritesAndActions> {
         if let Some(home) = &self.home
