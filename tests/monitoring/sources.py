@@ -12,7 +12,7 @@ from promql import Expression
 
 RULES = tuple(sorted((ROOT / "helm/rookery/rules").glob("*.yaml")))
 DASHBOARDS = sorted((ROOT / "helm/rookery/dashboards").glob("*.json"))
-DOCUMENTS = sorted(set((ROOT / "docs/operations").rglob("*.md")) - {ROOT / "docs/operations/metrics.md"})
+DOCUMENTS = sorted(set((ROOT / "docs/operations").rglob("*.md")) - {ROOT / "docs/operations/metrics.md"} | {ROOT / "CHANGELOG.md"})
 ALERT_PAGES = ROOT / "docs/operations/alerts"
 #: In documents: code that has the name of a metric in it.
 CODE = re.compile(r"`([^`]*\b(?:rookery|process)_[a-z0-9_]*[a-z0-9]\b[^`]*)`")
