@@ -21,8 +21,8 @@ from compare.profiles import FOUR
 from compare.servers import Deployment
 
 PARTIAL_SUCCESS = 5
-#: The questions cannot show this loss, which happens only with some SASL mechanisms.
-UNSEEN = "accounts with two different passwords"
+#: The questions may not show these losses: the old server can hide the messages too, and only some SASL mechanisms fail.
+UNSEEN = ("old messages of rooms whose archive is off", "accounts with two different passwords")
 #: Facts that depend on the server, and not on its data: the fields of its forms, its answers to presence probes, a
 #: room's own presence, optional names, and the time and id of a subject.
 BEHAVIOUR = re.compile(

@@ -48,6 +48,10 @@ pub(crate) fn records(
                 login.check_secrets(&owner.jid, report);
             }
         }
+        if matches!(&entity.body, EntityBody::Room(Some(it)) if !it.has_archive()) {
+            let what = "old messages of rooms whose archive is off; clients cannot query them unless you set mam=1";
+            report.lost(what, owner.archive.all().count, &owner.jid);
+        }
         owner.usable_offline = entity.offline.len() as u64;
         if let Some(messages) = &mut messages {
             let mut log = LogBuilder::new(

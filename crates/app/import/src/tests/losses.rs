@@ -82,15 +82,15 @@ fn an_account_that_its_owner_has_deleted_leaves_in_a_later_pass() {
 }
 
 #[test]
-fn old_messages_of_a_room_without_an_archive_are_no_loss() {
+fn old_messages_of_a_room_without_an_archive_need_action() {
     let name = "hall@conference.localhost";
-    for is_on in [true, false] {
+    for (is_on, expected) in [(true, 0), (false, 1)] {
         let mut old = with(&[("a@localhost", &[AccountData::Exists])]);
         old.receive(name, RECENTLY, true, false);
         let room = RoomData::Room(Box::<Room>::default());
         let option = RoomData::Option(FormOption::flag("mam", is_on));
         old.account(name).records = vec![Record::Room(room), Record::Room(option)];
-        assert_eq!(affected(&old, "archive is off").len(), 0);
+        assert_eq!(affected(&old, "archive is off").len(), expected);
     }
 }
 
