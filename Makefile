@@ -1,7 +1,7 @@
 # What one does with this repository. `make` alone lists it.
 
 TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-fuzz test-instructions test-upgrade \
-	test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories test-manual test-dist
+	test-upgrade-old test-kubernetes test-compare test-compare-imports test-prosody test-openapi test-libraries test-directories test-manual test-dist
 
 .PHONY: help run cluster test test-changed test-all $(TIERS) test-cluster-postgres test-cluster-redis test-kubernetes-short \
 	simulate check lint audit bench bench-latency micro docs manual dist clean
@@ -76,6 +76,9 @@ test-instructions: ## count the instructions and allocations of the hot paths, a
 
 test-upgrade: ## build the previous release, and upgrade from it under load
 	.ci/tier upgrade $(ARGS)
+
+test-upgrade-old: ## build 0.2.0, and open the rooms and directory accounts that it has stored
+	.ci/tier upgrade-old
 
 test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
 	.ci/tier kubernetes $(ARGS)

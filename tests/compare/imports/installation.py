@@ -21,7 +21,7 @@ from compare.profiles import FOUR
 from compare.servers import Deployment
 
 PARTIAL_SUCCESS = 5
-#: The questions may not show these losses: the old server can hide the messages too, and only some SASL mechanisms fail.
+#: The questions may miss these losses: the old server can hide the messages too, and only some SASL mechanisms fail.
 UNSEEN = ("old messages of rooms whose archive is off", "accounts with two different passwords")
 #: Facts that depend on the server, and not on its data: the fields of its forms, its answers to presence probes, a
 #: room's own presence, optional names, and the time and id of a subject.
