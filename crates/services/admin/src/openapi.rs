@@ -92,7 +92,7 @@ fn path_item(operation: AnyOperation, generator: &mut SchemaGenerator) -> Value 
         (
             "post",
             "requestBody",
-            json!({ "required": true, "content": { "application/json": { "schema": schema } } }),
+            json!({ "required": !request.fields.is_empty(), "content": { "application/json": { "schema": schema } } }),
         )
     } else {
         let parameters = request.fields.iter().map(|field| {
