@@ -157,18 +157,6 @@ impl Checker {
         self.late.extend(left);
     }
 
-    /// Exception: if a session ends while it reads the offline messages, the rest go to a session that may have had newer ones.
-    pub(super) fn offline_reader_ended(&mut self, account: &BareJid, returned: &[StoredMessageId]) {
-        let is_offline = |row| !self.addressees.contains_key(&(account.clone(), row));
-        if !returned.iter().copied().any(is_offline) || self.of(account).next().is_none() {
-            return;
-        }
-        let rows = self.numbers.iter().filter(|(row, _)| row.0 == *account);
-        let left = rows.filter(|(row, _)| is_offline(row.1) && !self.confirmed.contains(row));
-        let left: Vec<_> = left.map(|(_, it)| (account.clone(), *it)).collect();
-        self.late.extend(left);
-    }
-
     /// Records that a store operation of this account has timed out. The account's undelivered messages may then arrive
     /// late, and carbon copies of its in-flight messages may be missing.
     pub(crate) fn store_timed_out(&mut self, account: &BareJid) {

@@ -161,7 +161,6 @@ impl Checker {
         self.ended.insert(stream, session.jid.bare());
         self.last_end.insert(session.jid.bare(), Instant::now());
         self.rows_returned(&session.jid.bare(), rows);
-        self.offline_reader_ended(&session.jid.bare(), rows);
         match (session.is_away, rows.is_empty()) {
             (false, _) => Vec::new(),
             (true, true) => vec![Hazard::Expired],
