@@ -16,7 +16,7 @@ const MIN_WAITAOF_VERSION: (u32, u32) = (7, 2);
 pub(crate) struct RedisHealthReport {
     /// The reasons why the server cannot be used.
     pub(crate) faults: Vec<String>,
-    /// Those of the faults that are settings with which acknowledged writes could be lost.
+    /// The faults that are settings which could lose acknowledged writes.
     pub(crate) unsafe_settings: Vec<String>,
     /// Warnings for the operator.
     pub(crate) warnings: Vec<String>,

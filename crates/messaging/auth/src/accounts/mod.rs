@@ -70,7 +70,7 @@ pub struct AccountReferenceLocations {
     pub kinds: &'static [&'static str],
 }
 
-/// Who wants a name for a new account.
+/// The requester of a new account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claimant {
     /// An operator or a directory, which may reuse the name of a deleted account.

@@ -41,9 +41,9 @@ rookery_storage::protobuf_record!(NotifiedRecord, "notified member");
 pub(crate) struct CopyHolders {
     /// The current and former members.
     pub(crate) members: BTreeSet<BareJid>,
-    /// Those of them who may have any message.
+    /// The accounts that may have a copy of any message.
     pub(crate) of_any: Vec<BareJid>,
-    /// Those of them who may have a message that has expired in the room.
+    /// The accounts that may have a copy of a message that has expired in the room.
     pub(crate) of_expired: BTreeSet<BareJid>,
     by_nick: HashMap<String, Vec<BareJid>>,
     /// They have copies only of imported messages, because ejabberd stores a wrapper for each subscriber.
